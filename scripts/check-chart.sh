@@ -23,6 +23,9 @@ for values in spread=preferred follow.urlSecret=a follow.store=s3://a,follow.key
     said=$("${XDG_CACHE_HOME:-$HOME/.cache}/trine/lint/bin/kubernetes-validate" --strict "$objects") ||
         die "$said"
 done
+"$helm" template db $chart >"$objects"
+grep -q 'requiredDuringScheduling' "$objects" || die "by default, two pods may share a machine"
+grep -q 'sslmode=verify-full' "$objects" || die "the application's URI checks no certificate"
 for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3://a follow.store=s3://a \
     fullnameOverride=A; do
     said=$("$helm" template db $chart --set $mistake 2>&1) && die "the chart takes $mistake"

@@ -6,11 +6,14 @@ set -uo pipefail
 
 sql() {
     if [[ $uri = mysql:* ]]; then
-        local trust=--ssl-ca=/app/ca.pem
-        [ -z "${2:-}" ] || trust=--skip-ssl-verify-server-cert
-        MYSQL_PWD=${3:-$password} mariadb $trust -NB -h "${2:-$host}" -u "$username" "$database" -e "$1"
+        local trust=(--ssl-ca=/etc/db-app/ca.pem --ssl-verify-server-cert)
+        [ -z "${2:-}" ] || trust=(--ssl --skip-ssl-verify-server-cert)
+        MYSQL_PWD=${3:-$password} mariadb "${trust[@]}" -NB -h "${2:-$host}" -u "$username" \
+            "$database" -e "$1"
     else
         local other=${uri/@$host/@${2:-$host}}
+        # Another release has another CA.
+        [ -z "${2:-}" ] || other="${other%%&sslmode=*}&sslmode=require"
         psql -XAtq "${other/$password/${3:-$password}}" -c "$1"
     fi
 }

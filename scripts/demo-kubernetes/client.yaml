@@ -11,7 +11,7 @@ spec:
       envFrom: [{secretRef: {name: db-app}}]
       resources: {requests: {cpu: 100m}}
       securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-      volumeMounts: [{name: scripts, mountPath: /scripts}, {name: app, mountPath: /app}]
+      volumeMounts: [{name: scripts, mountPath: /scripts}, {name: app, mountPath: /etc/db-app}]
   volumes: [{name: scripts, configMap: {name: scripts}}, {name: app, secret: {secretName: db-app}}]
 ---
 apiVersion: v1

@@ -89,7 +89,7 @@ start_kubernetes() {
         IMAGE=localhost/own:own
         through=(bash scripts/kubernetes.sh run "$own")
     fi
-    values=(--set "engine=$engine,image.repository=${IMAGE%:*},image.tag=${IMAGE##*:}")
+    values=(--set "engine=$engine,spread=preferred,image.repository=${IMAGE%:*},image.tag=${IMAGE##*:}")
     kubectl create namespace trine-demo
     has_namespace=1
     kubectl label namespace trine-demo pod-security.kubernetes.io/enforce=restricted

@@ -3,8 +3,9 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use tokio::time::timeout;
+use trine_drill::{UriStream, UriTls};
 
 /// In the place of a time limit: the client has only the timeouts of its URI, as an application has.
 pub const AS_PRINTED: Duration = Duration::MAX;
@@ -28,6 +29,24 @@ where
         }
     }
     Err(last)
+}
+
+/// A printed URI for an address that no certificate has.
+#[must_use]
+pub fn without_name_check(uri: &str) -> String {
+    let uri = uri.replace("verify-full", "verify-ca").replace("VERIFY_IDENTITY", "VERIFY_CA");
+    uri.replace("ssl_ca_certs", "ssl_check_hostname=false&ssl_ca_certs")
+}
+
+/// Connects to the one address of a URI, with TLS if its scheme says so.
+///
+/// # Errors
+/// The connection or the handshake fails.
+pub async fn stream_to(uri: &str) -> Result<UriStream> {
+    let (uri, tls) = UriTls::take_from(uri)?;
+    let address = uri.trim_end_matches('/').rsplit(['@', '/']).next().unwrap_or_default();
+    let (host, port) = address.rsplit_once(':').context("no port in the URI")?;
+    Ok(tls.connect(host, port.parse()?).await?)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use mysql_async::prelude::{FromRow, Queryable as _};
 use mysql_async::{Conn, Error, Opts, OptsBuilder, Row, from_value_opt};
+use trine_drill::UriTls;
 
 pub use session::NodeSession;
 pub use standalone::{StandaloneServer, mysql_version, version};
@@ -67,8 +68,10 @@ fn settings(opts: Opts) -> OptsBuilder {
 /// # Errors
 /// No address accepts a session. Returns the last error.
 pub async fn connect(dsn: &str, each: Duration) -> Result<Conn> {
-    let one =
-        async |uri: String| Ok(Conn::new(settings(Opts::from_url(&uri).context("a URI of MariaDB")?)).await?);
+    let one = async |uri: String| {
+        let (uri, tls) = UriTls::take_from(&uri)?;
+        Ok(tls.connect_mysql(settings(Opts::from_url(&uri).context("a URI of MariaDB")?).into()).await?)
+    };
     dsn::connect_first(dsn, each, |uri| one(uri.to_owned())).await
 }
 

@@ -1,4 +1,4 @@
-//! The clients for Redis. They use Redis's protocol over a plain connection, without a library.
+//! The clients for Redis. They use Redis's protocol without a library.
 //!
 //! A write is one transaction. It adds the id as a field to the hash with the table's name, and increments a
 //! counter. So the counter must be at least the number of acknowledged writes, and at most the number of
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
+use trine_drill::UriStream;
 
 use crate::dsn;
 
@@ -19,7 +19,7 @@ const LONGEST: usize = 64 << 20;
 /// Whether `dsn` is a DSN of Redis: one URI, or several URIs with commas in between. Clients use any of them.
 #[must_use]
 pub fn is_redis(dsn: &str) -> bool {
-    dsn.starts_with("redis://")
+    dsn.starts_with("redis://") || dsn.starts_with("rediss://")
 }
 
 /// An answer of Redis.
@@ -38,16 +38,16 @@ pub enum RedisReply {
 /// A session with Redis.
 #[derive(Debug)]
 pub struct RedisSession {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<UriStream>,
 }
 
-/// Returns the user, the password and the address of a URI. The user is `None` for the default user.
-fn parts(uri: &str) -> Result<(Option<&str>, Option<&str>, &str)> {
-    let rest = uri.trim().strip_prefix("redis://").context("a URI of Redis begins with redis://")?;
-    let (login, address) = rest.rsplit_once('@').map_or((None, rest), |(l, a)| (Some(l), a));
+/// Returns the user and the password of a URI. The user is `None` for the default user.
+fn login(uri: &str) -> Result<(Option<&str>, Option<&str>)> {
+    let (_, rest) = uri.split_once("://").filter(|_| is_redis(uri)).context("this is no URI of Redis")?;
+    let login = rest.rsplit_once('@').map(|(login, _)| login);
     let (user, password) = login
         .map_or((None, None), |l| l.split_once(':').map_or((Some(l), None), |(u, p)| (Some(u), Some(p))));
-    Ok((user.filter(|u| !u.is_empty()), password, address.trim_end_matches('/')))
+    Ok((user.filter(|u| !u.is_empty()), password))
 }
 
 impl RedisSession {
@@ -60,9 +60,8 @@ impl RedisSession {
     }
 
     async fn connect_one(uri: &str) -> Result<Self> {
-        let (user, password, address) = parts(uri)?;
-        let stream = TcpStream::connect(address).await?;
-        stream.set_nodelay(true)?;
+        let (user, password) = login(uri)?;
+        let stream = dsn::stream_to(uri).await?;
         let mut session = Self { stream: BufReader::new(stream) };
         match (user, password) {
             (Some(user), Some(password)) => session.request(&["AUTH", user, password]).await?,
@@ -87,7 +86,8 @@ impl RedisSession {
             text.push_str(&format!("*{}\r\n", words.len()));
             words.iter().for_each(|w| text.push_str(&format!("${}\r\n{w}\r\n", w.len())));
         }
-        Ok(self.stream.get_mut().write_all(text.as_bytes()).await?)
+        self.stream.write_all(text.as_bytes()).await?;
+        Ok(self.stream.flush().await?)
     }
 
     async fn answer(&mut self) -> Result<RedisReply> {
@@ -169,9 +169,9 @@ mod tests {
 
     #[test]
     fn uris_are_taken_apart() {
-        assert_eq!(parts("redis://:pw@127.0.0.1:6432").unwrap(), (None, Some("pw"), "127.0.0.1:6432"));
-        assert_eq!(parts("redis://app:pw@[::1]:1/").unwrap(), (Some("app"), Some("pw"), "[::1]:1"));
-        assert_eq!(parts("redis://h:1").unwrap(), (None, None, "h:1"));
-        assert!(parts("http://h:1").is_err());
+        assert_eq!(login("redis://:pw@127.0.0.1:6432").unwrap(), (None, Some("pw")));
+        assert_eq!(login("redis://app:pw@[::1]:1/").unwrap(), (Some("app"), Some("pw")));
+        assert_eq!(login("redis://h:1").unwrap(), (None, None));
+        assert!(login("http://h:1").is_err());
     }
 }

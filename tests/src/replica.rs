@@ -7,6 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use serde_json::Value;
+use trine_drill::UriTls;
 
 use crate::cluster::{HEALTHY_WITHIN, Node, client_binary};
 use crate::store::{S3_CREDENTIALS, TestStore};
@@ -38,7 +39,8 @@ impl<'a> TestReplica<'a> {
     pub fn new(cluster: &'a Cluster, store: &'a TestStore, arguments: &[&str]) -> Result<Self> {
         let writer = format!("{}:6432", cluster.node("n1").address);
         let uri = cluster.writer_at(&["n1"])?.replace(&writer, &format!("{}:6433", Self::ADDRESS));
-        let uri = uri.replace("target_session_attrs=read-write", "target_session_attrs=any");
+        // Without `--tls-dir`, a replica's certificate is not from the cluster's CA.
+        let (uri, _) = UriTls::take_from(&uri.replace("attrs=read-write", "attrs=any"))?;
         let arguments = arguments.iter().map(|&argument| argument.to_owned()).collect();
         Ok(Self { cluster, store, dir: store.objects().with_file_name("r"), arguments, uri, child: None })
     }

@@ -202,7 +202,14 @@ impl SoloGroup {
     /// # Errors
     /// The instance does not answer.
     pub fn writers(&self, name: &str) -> Result<String> {
-        let endpoints: Value = serde_json::from_str(&self.trine(name, &["endpoints", "--json"])?)?;
+        let mut endpoints: Value = serde_json::from_str(&self.trine(name, &["endpoints", "--json"])?)?;
+        if let Some(own) = endpoints["ca_file"].as_str() {
+            // The clients' copy outlasts the instance.
+            let copy = format!("{}/clients-ca.pem", self.machines.dir().display());
+            fs::copy(own, format!("{copy}.new")).and_then(|_| fs::rename(format!("{copy}.new"), &copy))?;
+            endpoints =
+                serde_json::from_str(&self.trine(name, &["endpoints", "--json", "--ssl-ca", &copy])?)?;
+        }
         let uri = endpoints["writer"].as_str().context("no writer")?;
         let own = format!("{}:6432", self.machines.node(name).address);
         let hosts = self.machines.nodes().iter().map(|node| format!("{}:6432", node.address));

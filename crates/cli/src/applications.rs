@@ -107,13 +107,15 @@ fn read_password(path: &Path) -> CliResult<String> {
 }
 
 async fn send(change: ApplicationChange, password: Option<String>, args: &NamedArgs) -> CliResult {
-    let client = connect::to_cluster(&args.target)?.client;
+    let connection = connect::to_cluster(&args.target)?;
+    let client = &connection.client;
     let request = ApplicationRequest { change, password, dry_run: args.dry_run };
     if matches!(request.change, DropUser { .. } | DropDatabase { .. }) && !args.yes && !args.dry_run {
         client.change_applications(&ApplicationRequest { dry_run: true, ..request.clone() }).await?;
         confirm(&client.status().await?, &format!("if you go on, {}", request.change))?;
     }
-    let outcome = client.change_applications(&request).await?;
+    let mut outcome = client.change_applications(&request).await?;
+    outcome.uris = outcome.uris.map(|uris| connection.with_own_ca(uris));
     if args.target.json {
         print::json(&ApplicationAnswer::from(outcome));
         return Ok(());

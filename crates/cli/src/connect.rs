@@ -2,9 +2,9 @@
 //!
 //! Flags come first, then the variables, then this machine's node.
 
-use std::path::{Path, PathBuf};
+use std::path::{self, Path, PathBuf};
 
-use trine_api::Client;
+use trine_api::{Client, Uris};
 use trine_config::{Config, SECRETS_FILE, Secrets, typed};
 
 use crate::api_address;
@@ -23,6 +23,18 @@ pub(crate) struct Connection {
     pub(crate) client: Client,
     /// Set if the cluster is a local one.
     pub(crate) local: Option<LocalCluster>,
+    /// This machine's copy of the cluster's CA. `None`: the agent is on this machine.
+    ca: Option<PathBuf>,
+}
+
+impl Connection {
+    /// Makes the URIs name this machine's copy of the CA, instead of the agent's.
+    pub(crate) fn with_own_ca(&self, uris: Uris) -> Uris {
+        match self.ca.as_ref().filter(|_| uris.ca_file.is_some()).and_then(|ca| path::absolute(ca).ok()) {
+            Some(ca) => uris.with_tls(Some(&ca.to_string_lossy())),
+            None => uris,
+        }
+    }
 }
 
 /// Creates a client for the cluster that the arguments name.
@@ -49,9 +61,11 @@ pub(crate) fn to_cluster(target: &ClusterArgs) -> CliResult<Connection> {
     })?;
     let has_token = target.token_file.is_some() || target.dir.is_none() && variable(TOKEN_VARIABLE).is_some();
     match place {
-        Place::Solo(dir) if !has_token => Ok(Connection { client: crate::solo::client(&dir)?, local: None }),
+        Place::Solo(dir) if !has_token => {
+            Ok(Connection { client: crate::solo::client(&dir)?, local: None, ca: None })
+        }
         Place::Local(cluster) if !has_token => {
-            Ok(Connection { client: cluster.client()?, local: Some(cluster) })
+            Ok(Connection { client: cluster.client()?, local: Some(cluster), ca: None })
         }
         place => {
             let node = place.config()?;
@@ -79,7 +93,7 @@ fn to_urls(target: &ClusterArgs, urls: &[String], node: Option<&Config>) -> CliR
         (None, None, own) if !target.api.is_empty() => own.and_then(Result::ok),
         (None, None, own) => own.transpose().map_err(|e| Failure::from(e).add_hint("or set TRINE_TOKEN"))?,
     };
-    Ok(Connection { client: Client::new(urls, token, ca.as_deref())?.with_user(user()), local: None })
+    Ok(Connection { client: Client::new(urls, token, ca.as_deref())?.with_user(user()), local: None, ca })
 }
 
 /// The folder with a node's token and CA. It may still be where `trine init` has created it.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use trine_api::TlsScheme;
 use trine_protocol::{Member, NodeName};
 
 use crate::fields::Fields;
@@ -31,6 +32,15 @@ impl ConfigDocument<'_> {
         let members =
             specified.map_or_else(|| Ok(in_file.clone()), |all| f.specified_members(all, &in_file))?;
         let (ports, kind, store) = (f.ports()?, f.get("engine.kind")?, f.store(&dir)?);
+        let volume = f.volume(kind, self.database.as_ref())?;
+        let scheme = match &volume {
+            Some(volume) => {
+                let uris = volume.database.uris(&[me_in_file.socket_address(ports.writer)], "", "");
+                uris.first().and_then(|uri| TlsScheme::of_volume(uri))
+            }
+            None if kind == crate::EngineKind::Postgres => Some(TlsScheme::Postgres),
+            None => Some(TlsScheme::MySql),
+        };
         Ok(Config {
             file: f.path.to_owned(),
             listen: f.listen(me_in_file)?,
@@ -42,8 +52,8 @@ impl ConfigDocument<'_> {
             leaves_slow_primary: f.get("slow.switchover")?,
             tolerated_flush: f.duration("slow.min_flush_ms")?,
             timing: f.timing()?,
-            volume: f.volume(kind, self.database.as_ref())?,
-            endpoint: f.endpoint(kind)?,
+            volume,
+            endpoint: f.endpoint(scheme)?,
             metrics: MetricsConfig { public: f.get("metrics.public")? },
             heartbeat_url: f.url("alarms.heartbeat_url")?,
             caution_ends_after: f.duration("caution.end_after_s")?,

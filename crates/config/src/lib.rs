@@ -40,6 +40,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
+use trine_api::TlsScheme;
 use trine_description::DatabaseDescription;
 use trine_endpoint::{EndpointLimits, WireProtocol};
 use trine_notify::HttpUrl;
@@ -287,6 +288,8 @@ pub struct EndpointConfig {
     pub reader_max_lag: Option<Duration>,
     /// The encryption of clients' connections.
     pub tls: ClientTls,
+    /// How the clients ask for it. `None`: they are those of a volume, and trine does not know.
+    pub scheme: Option<TlsScheme>,
     /// The networks whose connections begin with a PROXY header, which contains the client's address. Empty
     /// by default. With `endpoint.proxy_protocol` and without `endpoint.proxy_from`: all networks.
     pub proxies: Vec<IpNet>,
@@ -330,7 +333,9 @@ impl EndpointConfig {
             max_connections: self.max_connections,
             max_logins_per_address: self.max_logins_per_address,
             hold_timeout: self.hold,
-            require_tls: self.tls == ClientTls::Require,
+            require_tls: matches!(self.tls, ClientTls::Remote | ClientTls::Require),
+            exempts_loopback: self.tls == ClientTls::Remote,
+            begins_as_postgres: self.scheme == Some(TlsScheme::Postgres),
             proxies: self.proxies.clone(),
             ..EndpointLimits::default()
         }
@@ -351,8 +356,10 @@ pub struct MetricsConfig {
 pub enum ClientTls {
     /// No connection is encrypted.
     Off,
-    /// Connections are encrypted when the client asks for it. The default, except on a volume.
+    /// Connections are encrypted when the client asks for it.
     Offer,
+    /// Only clients on the loopback need not encrypt. The default, if there is an [`EndpointConfig::scheme`].
+    Remote,
     /// All connections are encrypted. Clients that do not encrypt are refused.
     Require,
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use toml::Value;
+use trine_api::TlsScheme;
 use trine_protocol::{ClusterSettings, Values};
 
 use crate::fields::Fields;
@@ -97,7 +98,7 @@ impl Fields<'_> {
         Ok(Timing { lease, heartbeat, suspect })
     }
 
-    pub(crate) fn endpoint(&self, kind: EngineKind) -> Result<EndpointConfig, ConfigError> {
+    pub(crate) fn endpoint(&self, scheme: Option<TlsScheme>) -> Result<EndpointConfig, ConfigError> {
         Ok(EndpointConfig {
             hold: self.duration("endpoint.hold_ms")?,
             move_sessions: self.get("endpoint.move_sessions")?,
@@ -105,7 +106,8 @@ impl Fields<'_> {
             max_connections: self.get("endpoint.max_connections")?,
             reader_uses_primary: self.get("endpoint.reader_uses_primary")?,
             reader_max_lag: self.nonzero_duration("endpoint.reader_max_lag_ms")?,
-            tls: self.get_or("endpoint.tls", if kind == EngineKind::Volume { "off" } else { "offer" })?,
+            tls: self.get_or("endpoint.tls", if scheme.is_some() { "remote" } else { "off" })?,
+            scheme,
             proxies: self.proxies()?,
         })
     }

@@ -20,6 +20,7 @@ mod report;
 mod session;
 mod session_error;
 mod steps;
+mod tls;
 mod volume_rows;
 mod workload;
 
@@ -32,6 +33,7 @@ pub use plan::{CustomFault, DrillOptions, DrillPlan};
 pub use protocol::{DrillProtocol, known_database};
 pub use session::{DrillDatabase, DrillSession};
 pub use session_error::{DrillSessionError, DrillStatementError};
+pub use tls::{UriStream, UriTls};
 pub use trine_api::{DrillReport, DrillStepResult, VerifiedRows};
 pub use volume_rows::{DrillAgent, volume_rows};
 pub use workload::remove_table;

@@ -9,6 +9,7 @@ use trine_platform::error_chain;
 
 use crate::session::{DrillSession, Host};
 use crate::session_error::{DrillSessionError, DrillStatementError};
+use crate::tls::UriTls;
 
 /// The error code for an existing table (`ER_TABLE_EXISTS_ERROR`).
 const TABLE_EXISTS: u16 = 1050;
@@ -18,12 +19,13 @@ const REJECTED: [u16; 3] = [1045, 1044, 1049];
 
 /// The options for connecting to one address.
 #[derive(Debug)]
-pub(crate) struct MysqlHost(Opts);
+pub(crate) struct MysqlHost(Opts, UriTls);
 
 /// Reads a list of URIs, separated by commas or spaces. Each URI names one address.
 pub(crate) fn hosts(uris: &str) -> Result<Vec<MysqlHost>, DrillSessionError> {
     let of_each = uris.split([',', ' ']).map(str::trim).filter(|u| !u.is_empty()).map(|uri| {
-        let opts = Opts::from_url(uri).map_err(|e| {
+        let (uri, tls) = UriTls::take_from(uri).map_err(|e| DrillSessionError::Uri(e.to_string()))?;
+        let opts = Opts::from_url(&uri).map_err(|e| {
             DrillSessionError::Uri(format!(
                 "{}: use mysql://user:password@host:port/database",
                 error_chain(&e)
@@ -41,7 +43,7 @@ pub(crate) fn hosts(uris: &str) -> Result<Vec<MysqlHost>, DrillSessionError> {
         // it, which bypasses the endpoint.
         let opts = opts.prefer_socket(false).tcp_nodelay(true);
         // With these values, the driver need not ask the server for them first.
-        Ok(MysqlHost(opts.max_allowed_packet(Some(16 << 20)).wait_timeout(Some(28800)).into()))
+        Ok(MysqlHost(opts.max_allowed_packet(Some(16 << 20)).wait_timeout(Some(28800)).into(), tls))
     });
     of_each.collect()
 }
@@ -52,7 +54,7 @@ impl Host for MysqlHost {
     const LOCATION: (&'static str, &'static str) = ("table trine_drill", "drop table trine_drill");
 
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
-        match Conn::new(self.0.clone()).await {
+        match self.1.connect_mysql(self.0.clone()).await {
             Ok(conn) => Ok(Box::new(MysqlSession { conn })),
             Err(Error::Server(e)) if REJECTED.contains(&e.code) => {
                 Err(DrillSessionError::Rejected(e.message))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio_postgres::{Client, NoTls, Statement};
+use tokio_postgres::{Client, Statement};
 use trine_platform::error_chain;
 
 use crate::libpq::LibpqHost;
@@ -23,7 +23,8 @@ impl Host for LibpqHost {
     }
 
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
-        match self.config.clone().application_name("trine drill").connect(NoTls).await {
+        let tls = self.tls().await.map_err(|e| DrillSessionError::Rejected(e.to_string()))?;
+        match self.config.clone().application_name("trine drill").connect(tls).await {
             Ok((client, connection)) => {
                 // The client notices when the connection ends.
                 tokio::spawn(connection);

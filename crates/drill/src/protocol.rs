@@ -46,7 +46,7 @@ pub fn known_database(uri: &str) -> Option<Result<Arc<dyn DrillDatabase>, DrillS
     match uri.split_once("://")?.0 {
         "postgres" | "postgresql" => Some(DrillProtocol::Postgres.database(uri)),
         "mysql" => Some(DrillProtocol::MySql.database(uri)),
-        "redis" => Some(redis::hosts(uri).and_then(addresses)),
+        "redis" | "rediss" => Some(redis::hosts(uri).and_then(addresses)),
         _ => None,
     }
 }

@@ -6,23 +6,27 @@ use std::io;
 use async_trait::async_trait;
 use percent_encoding::percent_decode_str;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
 use url::Url;
 
 use crate::session::{DrillSession, Host};
 use crate::session_error::{DrillSessionError, DrillStatementError};
+use crate::tls::{UriStream, UriTls};
 
 const KEY: &str = "trine_drill";
 /// No answer to a drill has a longer line, in bytes.
 const MAX_LINE: u64 = 4096;
 
-pub(crate) struct RedisHost(Url);
+pub(crate) struct RedisHost(Url, UriTls);
 
 /// Reads a list of URIs, separated by commas or spaces. Each URI names one address.
 pub(crate) fn hosts(uris: &str) -> Result<Vec<RedisHost>, DrillSessionError> {
     let invalid = |e| DrillSessionError::Uri(format!("{e}: use redis://user:password@host:port"));
     let each = uris.split([',', ' ']).filter(|uri| !uri.is_empty());
-    each.map(|uri| Url::parse(uri).map(RedisHost).map_err(invalid)).collect()
+    let one = |uri| {
+        let (uri, tls) = UriTls::take_from(uri).map_err(|e| DrillSessionError::Uri(e.to_string()))?;
+        Ok(RedisHost(Url::parse(&uri).map_err(invalid)?, tls))
+    };
+    each.map(one).collect()
 }
 
 #[async_trait]
@@ -30,8 +34,8 @@ impl Host for RedisHost {
     const LOCATION: (&'static str, &'static str) = ("key trine_drill", "DEL trine_drill");
 
     async fn open(&self) -> Result<Box<dyn DrillSession>, DrillSessionError> {
-        let host = self.0.host_str().ok_or(DrillSessionError::NoHost)?.trim_matches(['[', ']']);
-        let stream = TcpStream::connect((host, self.0.port().unwrap_or(6379))).await;
+        let host = self.0.host_str().ok_or(DrillSessionError::NoHost)?;
+        let stream = self.1.connect(host, self.0.port().unwrap_or(6379)).await;
         let stream = stream.map_err(|e| DrillSessionError::Refused(e.to_string()))?;
         let mut session = RedisSession(BufReader::new(stream));
         let decode = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
@@ -51,7 +55,7 @@ impl Host for RedisHost {
     }
 }
 
-struct RedisSession(BufReader<TcpStream>);
+struct RedisSession(BufReader<UriStream>);
 
 impl RedisSession {
     /// Sends a command, and returns the values of its answer. The drill's values have no line breaks.
@@ -63,6 +67,7 @@ impl RedisSession {
 
     async fn exchange(&mut self, command: &str) -> io::Result<Vec<String>> {
         self.0.write_all(command.as_bytes()).await?;
+        self.0.flush().await?;
         let (mut values, mut left) = (Vec::new(), 1_usize);
         while left > 0 {
             left -= 1;

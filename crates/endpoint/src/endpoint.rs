@@ -87,7 +87,8 @@ impl Endpoint {
         if limits.max_logins_per_address != old.max_logins_per_address {
             self.shared.login_queues.send_replace(Arc::new(LoginQueues::new(limits.max_logins_per_address)));
         }
-        self.shared.limits.send_replace(Arc::new(EndpointLimits { require_tls: old.require_tls, ..limits }));
+        let EndpointLimits { require_tls, exempts_loopback, .. } = *old;
+        self.shared.limits.send_replace(Arc::new(EndpointLimits { require_tls, exempts_loopback, ..limits }));
     }
 
     /// The number of sessions that a pause ([`Route::drain`]) has not stopped yet. Without a pause, these are

@@ -48,6 +48,7 @@ mod session_state;
 mod shared;
 mod termination;
 mod tracker;
+mod unencrypted;
 mod unreadable_session;
 mod weighted_choice;
 

@@ -1,5 +1,6 @@
 //! The limits of one endpoint.
 
+use std::net::IpAddr;
 use std::time::Duration;
 
 use ipnet::IpNet;
@@ -37,6 +38,10 @@ pub struct EndpointLimits {
     pub response_timeout: Duration,
     /// Whether clients must encrypt their connection. The endpoint then needs a certificate.
     pub require_tls: bool,
+    /// Whether [`Self::require_tls`] leaves out the clients on this machine's loopback.
+    pub exempts_loopback: bool,
+    /// Whether the clients of an unknown protocol ask for TLS as those of PostgreSQL do.
+    pub begins_as_postgres: bool,
     /// The networks of the proxies. Connections from there must begin with a PROXY header (version 1 or 2),
     /// which contains the client's address.
     pub proxies: Vec<IpNet>,
@@ -55,12 +60,21 @@ impl Default for EndpointLimits {
             termination_timeout: Duration::from_secs(1),
             response_timeout: Duration::from_secs(20),
             require_tls: false,
+            exempts_loopback: false,
+            begins_as_postgres: false,
             proxies: Vec::new(),
         }
     }
 }
 
 impl EndpointLimits {
+    /// Whether a client must encrypt. `peer` is the socket's other end. Behind a proxy, both must be on the
+    /// loopback: a proxy on another machine names the loopback of that machine.
+    pub(crate) fn requires_tls_of(&self, peer: IpAddr, client: IpAddr) -> bool {
+        let is_local = [peer, client].iter().all(|address| address.to_canonical().is_loopback());
+        self.require_tls && !(self.exempts_loopback && is_local)
+    }
+
     /// The maximum number of connections in their startup phase, in addition to [`Self::max_connections`]
     /// sessions: all clients at once, or else enough for health checks, cancel requests, and error messages
     /// to clients over the limit. One more connection ends the oldest one from the address with the most of
@@ -73,5 +87,19 @@ impl EndpointLimits {
     /// logged in for this long is disconnected to make room for the next one.
     pub(crate) fn login_eviction_age(&self) -> Duration {
         self.login_timeout / 6
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_stays_on_the_loopback_is_exempt_from_tls() {
+        let limits = EndpointLimits { require_tls: true, exempts_loopback: true, ..Default::default() };
+        let [near, mapped, far] = ["127.0.0.2", "::ffff:127.0.0.1", "10.0.0.1"].map(|a| a.parse().unwrap());
+        assert!(!limits.requires_tls_of(near, mapped));
+        assert!(limits.requires_tls_of(near, far) && limits.requires_tls_of(far, near));
+        assert!(EndpointLimits { exempts_loopback: false, ..limits }.requires_tls_of(near, near));
     }
 }

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use tokio::io::AsyncWriteExt;
 use tokio::time::timeout;
-use tracing::debug;
+use tracing::{debug, info};
 
 use crate::Conn;
 use crate::mysql::{self, GreetingReply, MySqlStartupError};
@@ -39,6 +39,7 @@ pub(crate) enum LoginOutcome {
 pub(crate) struct MySqlLogin<'a, W> {
     pub(crate) shared: &'a EndpointContext,
     pub(crate) from: SocketAddr,
+    pub(crate) must_encrypt: bool,
     pub(crate) session_monitor: &'a mut W,
     /// The endpoint's own number for the session.
     pub(crate) number: Option<u32>,
@@ -94,7 +95,9 @@ impl<W: SessionMonitor> MySqlLogin<'_, W> {
             Err(ended) => return LoginOutcome::Ended(client, ended, Some(tracker(false).state())),
         };
         match first {
-            Ok(GreetingReply::Response(_)) if self.shared.limits().require_tls => {
+            Ok(GreetingReply::Response(_)) if self.must_encrypt => {
+                self.shared.counters.refused.fetch_add(1, Relaxed);
+                info!(endpoint = %self.shared.kind, %from, "refused: the connection is not encrypted");
                 LoginOutcome::Ended(client, SessionEnd::Unencrypted, Some(tracker(false).state()))
             }
             Ok(GreetingReply::Response(received)) => session(client, received),

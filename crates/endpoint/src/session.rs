@@ -23,7 +23,7 @@ use crate::session_log::SessionLog;
 use crate::shared::{EndpointContext, StartingConnection};
 use crate::termination::{TerminationMessage, TerminationReason};
 use crate::tracker::{MessageFormat, Tracker};
-use crate::{Conn, Unmovable, WireProtocol};
+use crate::{Conn, Unmovable, WireProtocol, unencrypted};
 
 /// How long a database may take to carry out a cancel request. The database then closes the connection.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -35,7 +35,8 @@ pub(crate) async fn serve(
     mut from: SocketAddr,
     mut starting: StartingConnection<'_>,
 ) {
-    if proxy::is_proxy(shared, from.ip()) {
+    let peer = from.ip();
+    if proxy::is_proxy(shared, peer) {
         from = match proxy::client_address(shared, &mut conn, from, &starting).await {
             Ok(client) => client,
             Err(None) => return,
@@ -43,9 +44,10 @@ pub(crate) async fn serve(
         };
         starting.pending = shared.add_starting(from.ip());
     }
-    let opened = match shared.wire {
+    let must_encrypt = shared.limits().requires_tls_of(peer, from.ip());
+    let opened = match opening_protocol(shared) {
         // MySQL servers send the first bytes. In an unknown protocol, either side may do so.
-        WireProtocol::Raw if shared.limits().require_tls => {
+        WireProtocol::Raw if must_encrypt => {
             match begin_tls(shared, Vec::new(), conn, from, &starting.pending).await {
                 Some(conn) => Ok((conn, StartupRequest::Session(Vec::new()))),
                 None => return,
@@ -92,14 +94,14 @@ pub(crate) async fn serve(
                 return;
             };
             drop(starting);
-            if let Some(refusal) = refusal(shared, &client, &received) {
+            if let Some(refusal) = refusal(shared, must_encrypt && !client.is_encrypted(), &received) {
                 shared.counters.refused.fetch_add(1, Relaxed);
                 info!(endpoint = %shared.kind, %from, why = refusal.message, "refused");
                 send_termination(shared, &mut client, &refusal).await;
                 return;
             }
             let _client = shared.clients.increment(from.ip());
-            session(shared, client, received, from).await;
+            session(shared, client, received, from, must_encrypt).await;
         }
         Ok((client, StartupRequest::Cancel(packet))) => cancel(shared, client, &packet).await,
         Err(PostgresStartupError::Disconnected(e)) => {
@@ -115,15 +117,19 @@ pub(crate) async fn serve(
     }
 }
 
+/// The protocol in which a connection begins.
+fn opening_protocol(shared: &EndpointContext) -> WireProtocol {
+    let may_ask_for_tls = shared.limits().begins_as_postgres && shared.tls.is_some();
+    if may_ask_for_tls { WireProtocol::Postgres } else { shared.wire }
+}
+
 /// Checks the startup packet of a PostgreSQL client. Returns the error message if the client is refused.
 /// MySQL clients send their account later.
-fn refusal(shared: &EndpointContext, client: &Conn, received: &[u8]) -> Option<TerminationMessage> {
+fn refusal(shared: &EndpointContext, lacks_tls: bool, received: &[u8]) -> Option<TerminationMessage> {
     match shared.wire {
         WireProtocol::Postgres if postgres::is_reserved(received) => Some(session_end::reserved()),
         WireProtocol::Postgres if postgres::has_line_break(received) => Some(session_end::line_break()),
-        WireProtocol::Postgres if shared.limits().require_tls && !client.is_encrypted() => {
-            Some(session_end::unencrypted())
-        }
+        WireProtocol::Postgres | WireProtocol::Raw if lacks_tls => Some(unencrypted::of_postgres()),
         _ => None,
     }
 }
@@ -133,12 +139,21 @@ fn refusal(shared: &EndpointContext, client: &Conn, received: &[u8]) -> Option<T
 /// `pending`, or the endpoint is stopping.
 async fn begin_tls(
     shared: &EndpointContext,
-    hello: Vec<u8>,
-    client: Conn,
+    mut hello: Vec<u8>,
+    mut client: Conn,
     from: SocketAddr,
     pending: &PendingConnection,
 ) -> Option<Conn> {
-    let accepted = accept_tls(PrefixedStream::new(hello, client), shared.tls.as_ref()?);
+    let tls = shared.tls.as_ref()?;
+    let accepted = async {
+        if hello.is_empty() && client.read_buf(&mut hello).await? > 0 && !begins_tls(&hello) {
+            info!(endpoint = %shared.kind, %from, "refused: the connection is not encrypted");
+            let (answer, most) = (unencrypted::answer_to(&hello), shared.limits().termination_timeout);
+            session_end::send_and_close(&mut client, Some(&answer), most).await;
+            return Err(std::io::ErrorKind::InvalidData.into());
+        }
+        accept_tls(PrefixedStream::new(hello, client), tls).await
+    };
     let error = tokio::select! {
         accepted = timeout(shared.limits().startup_timeout, accepted) => match accepted {
             Ok(Ok(conn)) => return Some(conn),
@@ -156,7 +171,13 @@ async fn begin_tls(
     None
 }
 
-async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u8>, from: SocketAddr) {
+async fn session(
+    shared: &EndpointContext,
+    mut client: Conn,
+    mut received: Vec<u8>,
+    from: SocketAddr,
+    must_encrypt: bool,
+) {
     let mut routes = shared.routes.clone();
     let deadline = shared.clock.now() + shared.hold_timeout();
     let (mut failed, mut failure) = (0, None);
@@ -232,7 +253,8 @@ async fn session(shared: &EndpointContext, mut client: Conn, mut received: Vec<u
         let outcome = match shared.wire {
             WireProtocol::MySql => {
                 let number = number.as_ref().map(|own| own.number);
-                let mysql_login = MySqlLogin { shared, from, session_monitor: &mut session_monitor, number };
+                let mysql_login =
+                    MySqlLogin { shared, from, must_encrypt, session_monitor: &mut session_monitor, number };
                 let turn_lost = poll_fn(|cx| turn.as_mut().map_or(Poll::Pending, |t| t.poll_evicted(cx)));
                 tokio::select! {
                     outcome = mysql_login.begin(client, &mut server) => outcome,
@@ -402,7 +424,7 @@ async fn with_present_key(shared: &EndpointContext, packet: &[u8]) -> Option<Vec
 }
 
 async fn send_termination(shared: &EndpointContext, client: &mut Conn, termination: &TerminationMessage) {
-    let last = MessageFormat::initial(shared.wire).map(|format| format.encode(termination));
+    let last = MessageFormat::initial(opening_protocol(shared)).map(|format| format.encode(termination));
     session_end::send_and_close(client, last.as_deref(), shared.limits().termination_timeout).await;
 }
 

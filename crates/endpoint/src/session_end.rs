@@ -70,7 +70,7 @@ pub(crate) fn termination_message(
                 hint: Some("Connect again, and repeat the transaction."),
             });
         }
-        SessionEnd::Unencrypted => return Some(unencrypted()),
+        SessionEnd::Unencrypted => return Some(crate::unencrypted::of_mysql()),
         SessionEnd::Server if state.has_ended || !state.is_authenticated => return None,
         SessionEnd::Server => (
             TerminationReason::Shutdown,
@@ -158,16 +158,6 @@ fn replication_refused(why: ReplicationRefusal) -> TerminationMessage {
         message: message.to_owned(),
         detail: None,
         hint: Some(hint),
-    }
-}
-
-/// The message for a client that must encrypt its connection, but does not.
-pub(crate) fn unencrypted() -> TerminationMessage {
-    TerminationMessage {
-        reason: TerminationReason::Forbidden,
-        message: "trine: this endpoint accepts only encrypted connections (endpoint.tls)".to_owned(),
-        detail: None,
-        hint: Some("Switch TLS on in the client: sslmode=require, or --ssl-mode=REQUIRED."),
     }
 }
 

@@ -42,7 +42,8 @@ secrets:
 
 # A new cluster can follow a source until `trine promote`.
 follow:
-  # To move in: a Secret whose key `url` has the running server's URL, with its password.
+  # To move in: a Secret whose key `url` has the running server's URL, with its password. Its key
+  # `ca.pem` is mounted at /mnt/source/ca.pem.
   urlSecret: ""
   # As `--logical` and `--exclude-database` of `trine init`.
   logical: false
@@ -70,9 +71,9 @@ monitoring:
   podMonitor: false
   labels: {}
 
-# preferred: the pods are in separate zones and on separate machines where there are enough.
-# machines, zones: a pod waits for one of its own.
-spread: preferred
+# machines, zones: a pod waits for one of its own. With machines, it still prefers a zone of its own.
+# preferred: for a trial on fewer than three machines. A machine with two pods can take commits with it.
+spread: machines
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""

@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result, bail};
 use trine_api::Client;
 
 use super::{API_PORT, Cluster, HEALTHY_WITHIN, TestDatabase, Topology, WRITER_PORT, hosts_file};
+use crate::dsn;
 use crate::haproxy::Haproxy;
 use crate::process::Process;
 use crate::sql::SecretsFile;
@@ -124,7 +125,7 @@ impl Cluster {
         let hosts: Vec<String> =
             nodes.iter().map(|n| format!("{}:{}", self.node(n).address, self.port(WRITER_PORT))).collect();
         let (before, rest) = uri.rsplit_once('@').with_context(|| format!("no user in {uri}"))?;
-        let path = rest.find('/').map_or("", |at| &rest[at..]);
+        let path = rest.find(['/', '?']).map_or("", |at| &rest[at..]);
         if before.starts_with("postgres") {
             return Ok(format!("{before}@{}{path}", hosts.join(",")));
         }
@@ -155,7 +156,8 @@ impl Cluster {
             return Ok(uri.trim().to_owned());
         }
         let first = &self.nodes[0];
-        Ok(self.writer_at(&[&first.name])?.replace(&format!("{}:6432", first.address), Haproxy::WRITER))
+        let uri = self.writer_at(&[&first.name])?;
+        Ok(dsn::without_name_check(&uri.replace(&format!("{}:6432", first.address), Haproxy::WRITER)))
     }
 
     /// Runs a client's future in the clients' network. The future gets the writer endpoints of all nodes.

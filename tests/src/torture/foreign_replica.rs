@@ -1,12 +1,14 @@
 //! A replica outside a cluster of MariaDB or MySQL that tries to acknowledge commits through an endpoint.
 
-use std::io::{ErrorKind, Read as _, Write as _};
-use std::net::TcpStream;
+use std::io::{ErrorKind, Read, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rustls::{ClientConnection, StreamOwned};
 
 use super::user_faults::LOG_ROLE;
 use crate::cluster::{Cluster, TestDatabase};
@@ -45,7 +47,7 @@ pub fn acknowledge_log(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Resu
     let (request, ack) = request_and_ack(cluster, node)?;
     while !stop.load(Ordering::Relaxed) {
         let mut replica = request_log(cluster, node, &[&request[..], &ack].concat())?;
-        replica.set_read_timeout(Some(ACK_INTERVAL))?;
+        replica.sock.set_read_timeout(Some(ACK_INTERVAL))?;
         while !stop.load(Ordering::Relaxed) && replica.write_all(&ack).is_ok() {
             match replica.read(&mut [0; 8192]) {
                 Ok(1..) => {}
@@ -83,19 +85,27 @@ fn request_and_ack(cluster: &Cluster, node: &str) -> Result<(Vec<u8>, Vec<u8>)> 
 }
 
 /// Opens a session that asks for semi-synchronous replication, sends `request`, and reads the first event.
-fn request_log(cluster: &Cluster, node: &str, request: &[u8]) -> Result<TcpStream> {
+fn request_log(
+    cluster: &Cluster,
+    node: &str,
+    request: &[u8],
+) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let is_mysql = cluster.test_database() == TestDatabase::Mysql;
     let plugin = if is_mysql { "caching_sha2_password" } else { "mysql_native_password" };
-    let address = (cluster.node(node).address.parse::<std::net::IpAddr>()?, 6432).into();
+    let address: SocketAddr = (cluster.node(node).address.parse::<std::net::IpAddr>()?, 6432).into();
     let connect = move || Ok(TcpStream::connect_timeout(&address, ANSWER_TIMEOUT)?);
     let mut replica = cluster.client_namespace().enter(connect)?;
     replica.set_read_timeout(Some(ANSWER_TIMEOUT))?;
     replica.set_write_timeout(Some(ANSWER_TIMEOUT))?;
     receive(&mut replica).context("reading the greeting")?;
-    // The protocol of version 4.1, with the name of a plugin.
-    let flags = (1_u32 | 1 << 9 | 1 << 15 | 1 << 19).to_le_bytes();
+    // The protocol of version 4.1, with TLS and the name of a plugin.
+    let flags = (1_u32 | 1 << 9 | 1 << 11 | 1 << 15 | 1 << 19).to_le_bytes();
+    let head = [&flags[..], &[0, 0, 0, 1, 45], &[0; 23]].concat();
+    replica.write_all(&packet(1, &head))?;
+    let tls = Arc::new(trine_egress::checking(None, false, false)?.with_no_client_auth());
+    let mut replica = StreamOwned::new(ClientConnection::new(tls, address.ip().into())?, replica);
     let account = format!("{LOG_ROLE}\0\0{plugin}\0");
-    replica.write_all(&packet(1, &[&flags[..], &[0, 0, 0, 1, 45], &[0; 23], account.as_bytes()].concat()))?;
+    replica.write_all(&packet(2, &[&head, account.as_bytes()].concat()))?;
     receive_ok(&mut replica).context("logging in")?;
     let variables = "\x03set @rpl_semi_sync_slave = 1, @rpl_semi_sync_replica = 1, \
         @master_binlog_checksum = 'NONE', @source_binlog_checksum = 'NONE', @mariadb_slave_capability = 4";
@@ -110,7 +120,7 @@ fn packet(sequence: u8, body: &[u8]) -> Vec<u8> {
     [&body.len().to_le_bytes()[..3], &[sequence], body].concat()
 }
 
-fn receive(from: &mut TcpStream) -> Result<Vec<u8>> {
+fn receive(from: &mut impl Read) -> Result<Vec<u8>> {
     let mut header = [0; 4];
     from.read_exact(&mut header)?;
     header[3] = 0;
@@ -120,7 +130,7 @@ fn receive(from: &mut TcpStream) -> Result<Vec<u8>> {
 }
 
 /// Reads an OK packet, or an event of the log. Both begin with a zero.
-fn receive_ok(from: &mut TcpStream) -> Result<()> {
+fn receive_ok(from: &mut impl Read) -> Result<()> {
     let answer = receive(from)?;
     ensure!(answer.first() == Some(&0), "the answer is {}", answer.escape_ascii());
     Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use tokio::time::timeout;
 use tokio_postgres::types::ToSql;
-use tokio_postgres::{AsyncMessage, Client, NoTls, Statement};
+use tokio_postgres::{AsyncMessage, Client, Statement};
 use trine_drill::LibpqHost;
 
 use super::{Acknowledgement, WriterOptions, WriterSession, limit};
@@ -45,9 +45,9 @@ const NOT_REPLICATED: &str = "canceling wait for synchronous replication";
 /// No host of the DSN accepts a session. Returns the error of the last host.
 pub async fn connect(dsn: &str, each: Duration) -> Result<(Client, Arc<AtomicBool>)> {
     let mut last = anyhow::anyhow!("the DSN names no host");
-    for LibpqHost { config, login_timeout, .. } in LibpqHost::all_of(dsn)? {
-        let each = login_timeout.filter(|_| each == AS_PRINTED).unwrap_or(each);
-        let (client, mut connection) = match timeout(each, config.connect(NoTls)).await {
+    for host in LibpqHost::all_of(dsn)? {
+        let each = host.login_timeout.filter(|_| each == AS_PRINTED).unwrap_or(each);
+        let (client, mut connection) = match timeout(each, host.config.connect(host.tls().await?)).await {
             Ok(Ok(session)) => session,
             Ok(Err(e)) => {
                 last = e.into();

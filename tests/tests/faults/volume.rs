@@ -335,6 +335,7 @@ fn a_remote_client_stays_remote() -> Result<()> {
         let primary = cluster.wait_healthy()?.primary.context("no primary")?;
         let ping = |network: &namespace::Namespace, host: &str, port: &str| {
             let mut client = network.command("redis-cli".as_ref());
+            client.args(if port == "6500" { &[][..] } else { &["--tls", "--insecure"] });
             let output = client.args(["-h", host.trim_matches(['[', ']']), "-p", port, "ping"]).output()?;
             anyhow::Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
         };

@@ -7,7 +7,7 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_api::{ApiError, ApplicationOutcome, ApplicationRequest, GrantRequest, Uris};
-use trine_config::{ClientTls, EngineKind};
+use trine_config::EngineKind;
 use trine_engine_core::EngineError;
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
 use trine_protocol::{Actor, ApplicationChange, Applications, Change, EventKind, Evidence, FeatureLevel};
@@ -176,5 +176,5 @@ fn uris(node: &Node, user: &str, password: &str, database: &str) -> Uris {
     let at = |port| members.iter().map(|m| m.socket_address(port).to_string()).collect::<Vec<_>>();
     let of = if config.engine.kind == EngineKind::Postgres { Uris::postgres } else { Uris::mysql };
     let uris = of(&at(config.ports.writer), &at(config.ports.reader), user, password, database);
-    Uris { tls: config.endpoint.tls != ClientTls::Off, ..uris }
+    crate::operator::with_tls(node, uris)
 }

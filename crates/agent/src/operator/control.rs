@@ -14,7 +14,7 @@ use trine_api::{
     SettingsRequest, SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
     SwitchoverRequest, TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
-use trine_config::{ClientTls, EngineKind, MemberConfig};
+use trine_config::{EngineKind, MemberConfig};
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
@@ -26,6 +26,7 @@ use trine_protocol::{
 use super::data_loss::Consent;
 use super::request::{accepted, check_member, joined_state, propose, submit};
 use super::status::{event_view, status};
+use super::with_tls;
 use super::{
     availability, data_loss, doctor, drill, drill_list, drill_runner, notifications, preview, request,
     session_moves, troubles, verify,
@@ -114,11 +115,10 @@ impl Control for NodeControl {
         let reader = at(config.ports.reader, &members);
         let instance = at(config.ports.instance, &config.members.iter().collect::<Vec<_>>());
         let password = &self.0.secrets().app_password;
-        let tls = config.endpoint.tls != ClientTls::Off;
         if let Some(volume) = &config.volume {
             let uris = |of: &[HostPort]| volume.database.uris(of, "app", password);
             let instances = instance.chunks(1).flat_map(uris).collect();
-            return Ok(Uris { instances, tls, ..Uris::new(uris(&writer), uris(&reader)) });
+            return Ok(with_tls(&self.0, Uris { instances, ..Uris::new(uris(&writer), uris(&reader)) }));
         }
         let text = |of: &[HostPort]| -> Vec<String> { of.iter().map(ToString::to_string).collect() };
         let uris_of = |writer: &[HostPort], reader: &[HostPort]| {
@@ -138,7 +138,7 @@ impl Control for NodeControl {
         // A database that does not answer has not refused the login.
         let refusal =
             tokio::time::timeout(LOGIN_TIMEOUT, self.0.engine.client_login_error()).await.ok().flatten();
-        Ok(Uris { instances, refusal, tls, ..uris })
+        Ok(with_tls(&self.0, Uris { instances, refusal, ..uris }))
     }
 
     fn health_port(&self) -> Option<u16> {

@@ -8,7 +8,6 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 use trine_api::{Accepted, ApiError, DrillStepStatus, Status, Uris};
-use trine_config::ClientTls;
 use trine_drill::{
     Drill, DrillAgent, DrillCluster, DrillDatabase, DrillError, DrillObserver, DrillOptions, DrillPlan,
     DrillProtocol, DrillReport, DrillStage, known_database, remove_table, volume_rows,
@@ -16,7 +15,7 @@ use trine_drill::{
 use trine_platform::{RelayThreads, error_chain};
 use trine_protocol::{Actor, Change, EventKind, Evidence, NodeName, OperationStage};
 
-use super::NodeControl;
+use super::{NodeControl, with_tls};
 use crate::node::{DrillJob, DrillStore, Node};
 
 /// How long the cluster may take to be healthy again after each step.
@@ -28,7 +27,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 /// The database behind the writer endpoints of all nodes, for clients with the role `app`.
 ///
 /// # Errors
-/// The endpoints refuse clients without TLS.
+/// The URIs can't be read.
 pub(crate) fn drill_database(node: &Arc<Node>) -> Result<Arc<dyn DrillDatabase>, ApiError> {
     let (config, password) = (&node.config(), &node.secrets().app_password);
     // The order is that of `trine endpoints`.
@@ -36,27 +35,27 @@ pub(crate) fn drill_database(node: &Arc<Node>) -> Result<Arc<dyn DrillDatabase>,
     members.sort_by_key(|m| Some(&m.name) != state.primary());
     let writer: Vec<_> = members.iter().map(|m| m.socket_address(config.ports.writer)).collect();
     let Some(protocol) = DrillProtocol::of(config.engine.kind.as_str()) else {
-        let plain = config.volume.as_ref().filter(|_| config.endpoint.tls != ClientTls::Require);
-        let known = plain.map(|v| Uris::new(v.database.uris(&writer, "app", password), Vec::new()));
-        let known = known.and_then(|uris| known_database(&printed_writer(uris)));
+        let is_let_in = config.endpoint.scheme.is_some() || !config.endpoint.limits().require_tls;
+        let known = config
+            .volume
+            .as_ref()
+            .filter(|_| is_let_in)
+            .map(|v| Uris::new(v.database.uris(&writer, "app", password), Vec::new()));
+        let known = known.and_then(|uris| known_database(&printed_writer(node, uris)));
         let agent = || volume_rows(vec![DrillAgent::Own(Arc::new(NodeControl(node.clone())))]);
         return known.unwrap_or_else(agent).map_err(|e| ApiError::failed(error_chain(&e)));
     };
-    if config.endpoint.tls == ClientTls::Require {
-        return Err(ApiError::wrong_use(
-            "the clients of a drill do not encrypt their connections, but endpoint.tls requires this",
-        ));
-    }
     let writer: Vec<String> = writer.iter().map(ToString::to_string).collect();
     let uris = match protocol {
         DrillProtocol::Postgres => Uris::postgres(&writer, &[], "app", password, "app"),
         DrillProtocol::MySql => Uris::mysql(&writer, &[], "app", password, "app"),
     };
-    protocol.database(&printed_writer(uris)).map_err(|e| ApiError::failed(error_chain(&e)))
+    protocol.database(&printed_writer(node, uris)).map_err(|e| ApiError::failed(error_chain(&e)))
 }
 
 /// The writer's URIs as `trine endpoints` prints them, in one string.
-fn printed_writer(uris: Uris) -> String {
+fn printed_writer(node: &Node, uris: Uris) -> String {
+    let uris = with_tls(node, uris);
     let uris = uris.for_libpq().unwrap_or(uris);
     if uris.writers.is_empty() { uris.writer } else { uris.writers.join(",") }
 }

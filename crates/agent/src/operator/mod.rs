@@ -2,6 +2,7 @@
 
 mod availability;
 mod certificates;
+mod client_tls;
 mod control;
 mod data_loss;
 mod ddl_check;
@@ -37,6 +38,7 @@ mod troubles;
 mod upgrade;
 mod verify;
 
+pub(crate) use client_tls::with_tls;
 pub(crate) use control::NodeControl;
 pub(crate) use ddl_check::run_verifier;
 pub(crate) use doctor::{check_disks, missing_addresses, own_findings};

@@ -28,13 +28,81 @@ pub struct Uris {
     /// Whether the endpoints offer TLS.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
+    /// The file on the answering node with which the strings check the endpoints' certificates. Absent if the
+    /// endpoints are on the loopback, have no TLS, or have a certificate of your own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ca_file: Option<String>,
+    /// With `ca_file`: the names and addresses in the certificate of the answering node, and those of the
+    /// other nodes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub certified: Vec<String>,
+}
+
+/// The schemes of the URIs whose clients can use TLS with an endpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TlsScheme {
+    /// `postgresql://`
+    Postgres,
+    /// `mysql://`
+    MySql,
+    /// `redis://`
+    Redis,
+    /// `mongodb://`
+    MongoDb,
+    /// `http://`
+    Http,
+}
+
+impl TlsScheme {
+    /// The parameters that [`Uris::with_tls`] sets.
+    const PARAMETERS: [&str; 7] =
+        ["sslmode", "sslrootcert", "ssl-mode", "ssl-ca", "ssl_ca_certs", "tls", "tlsCAFile"];
+
+    fn of(uri: &str) -> Option<Self> {
+        Some(match uri.split_once("://")?.0 {
+            "postgresql" | "postgres" => Self::Postgres,
+            "mysql" => Self::MySql,
+            "redis" | "rediss" => Self::Redis,
+            "mongodb" => Self::MongoDb,
+            "http" | "https" => Self::Http,
+            _ => return None,
+        })
+    }
+
+    /// The scheme of a URI in the description of a volume. `None` also for MySQL, whose clients ask for TLS
+    /// within a protocol that a volume's endpoint does not read, and if the database does TLS itself.
+    #[must_use]
+    pub fn of_volume(uri: &str) -> Option<Self> {
+        let has_own = ["rediss:", "https:"].iter().any(|scheme| uri.starts_with(scheme))
+            || uri.split(['?', '&']).skip(1).any(|pair| pair.starts_with("ssl") || pair.starts_with("tls"));
+        Self::of(uri).filter(|scheme| *scheme != Self::MySql && !has_own)
+    }
+
+    fn encrypt(uri: &str, ca: Option<&str>) -> String {
+        let (Some(scheme), Some((name, rest))) = (Self::of(uri), uri.split_once("://")) else {
+            return uri.to_owned();
+        };
+        let (name, encrypted, verified) = match scheme {
+            Self::Postgres => (name, "sslmode=require", "sslmode=verify-full&sslrootcert="),
+            Self::MySql => (name, "ssl-mode=REQUIRED", "ssl-mode=VERIFY_IDENTITY&ssl-ca="),
+            Self::Redis => ("rediss", "", "ssl_ca_certs="),
+            Self::MongoDb => (name, "tls=true", "tls=true&tlsCAFile="),
+            Self::Http => return format!("https://{rest}"),
+        };
+        let added = ca.map_or(encrypted.to_owned(), |ca| format!("{verified}{}", percent_encode(ca)));
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let is_other = |pair: &&str| !Self::PARAMETERS.iter().any(|own| pair.split('=').next() == Some(own));
+        let pairs = query.split('&').filter(is_other).chain([&*added]).filter(|pair| !pair.is_empty());
+        let query = pairs.collect::<Vec<_>>().join("&");
+        format!("{name}://{location}{}{query}", if query.is_empty() { "" } else { "?" })
+    }
 }
 
 /// The answer to a request for the connection strings.
 #[derive(Clone, Debug, Serialize, Deserialize, schemars::JsonSchema)]
 #[non_exhaustive]
 pub struct ClientAccess {
-    /// The strings without timeouts, which every driver accepts.
+    /// The strings without timeouts.
     #[serde(flatten)]
     pub uris: Uris,
     /// For PostgreSQL: the same strings with the timeouts that get libpq away from a silent node. Other
@@ -70,7 +138,7 @@ impl Uris {
     /// The same URIs with the timeouts for libpq. `None`: they are not for PostgreSQL.
     #[must_use]
     pub fn for_libpq(&self) -> Option<Self> {
-        let one = |uri: &String| {
+        let one = |uri: &str| {
             let (location, query) = uri.split_once('?').unwrap_or((uri, ""));
             let seconds = Self::login_seconds(location.contains(','));
             let timeouts = format!("connect_timeout={seconds}&{}", Self::LIBPQ_SILENCE);
@@ -80,15 +148,25 @@ impl Uris {
             let pairs: Vec<&str> = own.clone().chain(timeouts.split('&').filter(is_new)).collect();
             format!("{location}?{}", pairs.join("&"))
         };
-        let all = |uris: &[String]| uris.iter().map(one).collect();
-        matches!(self.writer.split_once("://"), Some(("postgresql" | "postgres", _))).then(|| Self {
+        (TlsScheme::of(&self.writer) == Some(TlsScheme::Postgres)).then(|| self.map(one))
+    }
+
+    /// The same URIs with TLS. They check the certificate against the file `ca`, if there is one.
+    #[must_use]
+    pub fn with_tls(&self, ca: Option<&str>) -> Self {
+        Self { ca_file: ca.map(str::to_owned), ..self.map(|uri| TlsScheme::encrypt(uri, ca)) }
+    }
+
+    fn map(&self, one: impl Fn(&str) -> String) -> Self {
+        let all = |uris: &[String]| uris.iter().map(|uri| one(uri)).collect();
+        Self {
             writer: one(&self.writer),
             reader: one(&self.reader),
             writers: all(&self.writers),
             readers: all(&self.readers),
             instances: all(&self.instances),
             ..self.clone()
-        })
+        }
     }
 
     /// Creates the value from lists that contain either one URI for all nodes, or one URI for each node. The
@@ -105,6 +183,8 @@ impl Uris {
             instances: Vec::new(),
             refusal: None,
             tls: false,
+            ca_file: None,
+            certified: Vec::new(),
         }
     }
 
@@ -174,6 +254,22 @@ mod tests {
             assert_eq!(of(uri), Some(format!("{uri}{added}&{}", Uris::LIBPQ_SILENCE)));
         }
         assert_eq!(of("mysql://a/app"), None);
+    }
+
+    #[test]
+    fn each_scheme_gets_tls_once_and_keeps_its_parameters() {
+        for (plain, verified) in [
+            ("postgresql://a/app?x=1", "postgresql://a/app?x=1&sslmode=verify-full&sslrootcert=%2Fca"),
+            ("redis://a:1", "rediss://a:1?ssl_ca_certs=%2Fca"),
+            ("mongodb://a/app?x=1", "mongodb://a/app?x=1&tls=true&tlsCAFile=%2Fca"),
+            ("http://a/", "https://a/"),
+            ("firebird://a/app", "firebird://a/app"),
+        ] {
+            let uris = Uris::new(vec![plain.to_owned()], Vec::new());
+            assert_eq!(uris.with_tls(Some("other")).with_tls(Some("/ca")).writer, verified);
+            assert_eq!(TlsScheme::of_volume(plain).is_some(), plain != verified);
+            assert_eq!(TlsScheme::of_volume(verified), None);
+        }
     }
 
     #[test]

@@ -19,8 +19,8 @@ pub(crate) struct EndpointsArgs {
     /// With --for haproxy: where it listens [default: 127.0.0.1:7432; readers get the next port]
     #[arg(long, requires = "driver", value_name = "HOST[:PORT]")]
     pub(crate) host: Option<String>,
-    /// With --for: make the driver check certificates against this copy of a node's tls/ca.pem
-    #[arg(long, requires = "driver", value_name = "FILE")]
+    /// Where the clients have their copy of a node's tls/ca.pem [default: where this machine has it]
+    #[arg(long, value_name = "FILE")]
     pub(crate) ssl_ca: Option<String>,
     #[command(flatten)]
     pub(crate) target: ClusterArgs,

@@ -30,7 +30,8 @@ const LABEL: &str = "trine drill";
 
 /// `trine drill`.
 pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
-    let client = connect::to_cluster(&args.target)?.client;
+    let connection = connect::to_cluster(&args.target)?;
+    let client = connection.client.clone();
     let trine_api::FullStatus { status: before, operations, .. } = client.full_status().await?;
     if let Some(other) = operations.iter().find(|other| other.stage < trine_protocol::OperationStage::Waiting)
     {
@@ -59,7 +60,7 @@ pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
                     let hint = "--run and --aim need an admin's token, or --connect with a password";
                     return Err(Failure::failed(refusal.message).hint(hint));
                 }
-                uris => uris?,
+                uris => connection.with_own_ca(uris?),
             };
             let uris = uris.for_libpq().unwrap_or(uris);
             // If a URI can name only one node, there is one URI for each node.

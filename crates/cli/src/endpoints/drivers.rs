@@ -28,6 +28,8 @@ pub(super) enum Tls<'a> {
     Encrypted,
     /// With the path of the CA's certificate.
     Verified(&'a str),
+    /// The same for an address that the certificate lacks.
+    VerifiedIssuer(&'a str),
 }
 
 pub(super) fn takes_one_address(driver: Driver, protocol: Protocol) -> bool {
@@ -70,8 +72,8 @@ fn postgres(driver: Driver, login: &Login, tls: Tls<'_>) -> String {
         // Not `disable`: pgJDBC notices a frozen node only by its silence to the request for TLS.
         Tls::Off => "sslmode=prefer".to_owned(),
         Tls::Encrypted => "sslmode=require".to_owned(),
-        // No certificate has the proxy's address. node-postgres needs the flag to know `verify-ca`.
-        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+        // node-postgres needs the flag to know `verify-ca`.
+        Tls::VerifiedIssuer(ca) => {
             let flag = if driver == Driver::Node { "uselibpqcompat=true&" } else { "" };
             format!("{flag}sslmode=verify-ca&sslrootcert={}", encode(ca))
         }
@@ -114,7 +116,7 @@ fn pymysql(login: &Login, tls: Tls<'_>) -> String {
         Tls::Off => String::new(),
         // Any option of TLS makes PyMySQL require it.
         Tls::Encrypted => "&ssl_check_hostname=false".to_owned(),
-        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+        Tls::VerifiedIssuer(ca) => {
             format!("&ssl_ca={}&ssl_check_hostname=false", encode(ca))
         }
         Tls::Verified(ca) => format!("&ssl_ca={}", encode(ca)),
@@ -130,11 +132,11 @@ fn connector_j(login: &Login, tls: Tls<'_>) -> CliResult<String> {
         // Without TLS, MySQL wants the password encrypted with its public key.
         Tls::Off => "allowPublicKeyRetrieval=true".to_owned(),
         Tls::Encrypted => "useSsl=true&trustServerCertificate=true".to_owned(),
-        Tls::Verified(ca) if ca.contains('&') => {
+        Tls::Verified(ca) | Tls::VerifiedIssuer(ca) if ca.contains('&') => {
             return Err(Failure::wrong_use("MariaDB Connector/J can't read a path with & from a URL")
                 .hint("give --ssl-ca another path"));
         }
-        Tls::Verified(ca) if login.way == Way::LocalProxy => {
+        Tls::VerifiedIssuer(ca) => {
             format!("useSsl=true&serverSslCert={ca}&disableSslHostnameVerification=true")
         }
         Tls::Verified(ca) => format!("useSsl=true&serverSslCert={ca}"),
@@ -153,10 +155,11 @@ fn mysql2(login: &Login, tls: Tls<'_>) -> CliResult<String> {
     let ssl = match tls {
         Tls::Off => json!(false),
         Tls::Encrypted => json!({ "rejectUnauthorized": false }),
+        Tls::VerifiedIssuer(ca) => json!({ "ca": certificate(ca)?, "verifyIdentity": false }),
         Tls::Verified(ca) => {
             // For an IP address, mysql2 would look for `localhost` in the certificate.
             let is_name = login.addresses.iter().all(|address| address.host.parse::<IpAddr>().is_err());
-            json!({ "ca": certificate(ca)?, "verifyIdentity": is_name && login.way != Way::LocalProxy })
+            json!({ "ca": certificate(ca)?, "verifyIdentity": is_name })
         }
     };
     let (location, ssl) = (location(login, &login.password), encode(&ssl.to_string()));

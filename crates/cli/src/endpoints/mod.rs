@@ -11,7 +11,7 @@ use crate::failure::{CliResult, Failure};
 use crate::{connect, print};
 use drivers::Tls;
 use haproxy::ProxyHeader;
-use login::{Address, Login, Way};
+use login::{Address, Login, Protocol, Way};
 
 const USE_HAPROXY: &str =
     "`trine endpoints --for haproxy` prints a configuration with which any driver gets away within 2 s";
@@ -20,8 +20,17 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
     if args.standby && args.driver != Some(Driver::Libpq) {
         return Err(Failure::wrong_use("--standby needs --for libpq").hint("use --reader with other drivers"));
     }
-    let client = connect::to_cluster(&args.target)?.client;
+    let connection = connect::to_cluster(&args.target)?;
+    let client = &connection.client;
     let ClientAccess { uris, health_port, .. } = client.client_access().await?;
+    let uris = match &args.ssl_ca {
+        None => connection.with_own_ca(uris),
+        Some(ca) if uris.tls => uris.with_tls(Some(ca)),
+        Some(_) => {
+            return Err(Failure::wrong_use("the endpoints of this cluster offer no TLS")
+                .hint("leave out --ssl-ca, or set endpoint.tls on each node"));
+        }
+    };
     if let Some(why) = &uris.refusal {
         print::note(format!(
             "the database refuses this password: {why}\nhint: the password was changed in the database, but \
@@ -29,7 +38,7 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
         ));
     }
     match args.driver {
-        Some(Driver::Haproxy) => print_haproxy(&client, args, &uris, health_port).await?,
+        Some(Driver::Haproxy) => print_haproxy(client, args, &uris, health_port).await?,
         Some(driver) => {
             let nodes = client.status().await?.nodes.into_iter();
             let down = nodes.filter(|node| node.state == NodeState::Unreachable).map(|node| node.address);
@@ -55,12 +64,28 @@ pub(crate) fn print_all(plain: &Uris) {
         }
     }
     note_limits(uris);
-    if uris.tls {
-        print::note(
-            "to check the endpoints' certificates, clients need the CA certificate: tls/ca.pem in each \
-             node's folder",
-        );
-    }
+    note_ca(uris);
+}
+
+/// Says what clients need to check the certificate.
+fn note_ca(uris: &Uris) {
+    let Some(ca) = &uris.ca_file else {
+        if uris.tls {
+            print::note("to have clients check the endpoints' certificate, name its CA's file with --ssl-ca");
+        }
+        return;
+    };
+    // These programs read no file's name from a URI.
+    let option = match uris.writer.split(':').next() {
+        Some("rediss") => format!("\nhint: redis-cli needs --cacert {ca}"),
+        Some("https") => format!("\nhint: curl needs --cacert {ca}"),
+        Some("mysql") => format!("\nhint: mariadb and mysql need --ssl-ca={ca}"),
+        _ => String::new(),
+    };
+    print::note(format!(
+        "clients check the certificate against {ca}: copy this file to their machines, or name another path \
+         with --ssl-ca{option}"
+    ));
 }
 
 /// Says which clients these URIs get away from a silent node.
@@ -100,7 +125,10 @@ async fn print_haproxy(client: &Client, args: &EndpointsArgs, uris: &Uris, healt
         Some(_) => format!(
             "for the application's URL: trine endpoints --for DRIVER --host {writer} (readers: {reader})"
         ),
-        None => format!("in the URI of `trine endpoints`, put {writer} as the address (readers: {reader})"),
+        None => format!(
+            "in the URI of `trine endpoints`, put {writer} as the address (readers: {reader}). With TLS, \
+             have the client check only the issuer, because no certificate has this address"
+        ),
     });
     if args.target.json {
         print::json(
@@ -119,15 +147,6 @@ fn one_or_all<'a>(one: &'a String, all: &'a [String]) -> &'a [String] {
 
 /// Prints nothing but the URL to stdout, for `$(…)`. `down` has the addresses of unreachable nodes.
 fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris, down: &[String]) -> CliResult {
-    let tls = match (uris.tls, &args.ssl_ca) {
-        (false, None) => Tls::Off,
-        (true, None) => Tls::Encrypted,
-        (true, Some(ca)) => Tls::Verified(ca),
-        (false, Some(_)) => {
-            return Err(Failure::wrong_use("the endpoints of this cluster offer no TLS")
-                .hint("leave out --ssl-ca, or set endpoint.tls on each node"));
-        }
-    };
     let mut login = chosen_login(args, uris)?;
     if drivers::takes_one_address(driver, login.protocol) && login.addresses.len() > 1 {
         login.addresses.sort_by_key(|address| down.contains(&address.host));
@@ -137,7 +156,23 @@ fn print_for(driver: Driver, args: &EndpointsArgs, uris: &Uris, down: &[String])
              cluster's name in DNS, or a load balancer",
         );
     }
+    // No node's certificate has the name of a load balancer, unless the operator has added it. The cluster's
+    // CA signs only for its nodes, so the issuer is proof enough there.
+    let has_name = |at: &Address| match &*uris.certified {
+        [] => login.way != Way::LocalProxy,
+        certified => certified.iter().any(|name| name.eq_ignore_ascii_case(&at.host)),
+    };
+    let tls = match &uris.ca_file {
+        Some(ca) if login.addresses.iter().all(has_name) => Tls::Verified(ca),
+        Some(ca) => Tls::VerifiedIssuer(ca),
+        None if uris.tls => Tls::Encrypted,
+        None => Tls::Off,
+    };
     let mut url = drivers::url(driver, &login, tls)?;
+    // mysql2's URL has the certificate itself.
+    if args.ssl_ca.is_none() && (driver, login.protocol) != (Driver::Node, Protocol::Mysql) {
+        note_ca(uris);
+    }
     if args.standby {
         // libpq tries the nodes in their order, so each session finds the same standby.
         url.push_str("&target_session_attrs=prefer-standby");

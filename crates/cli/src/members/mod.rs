@@ -79,7 +79,7 @@ pub(crate) async fn move_node(args: &MoveNodeArgs) -> CliResult {
 
 /// `trine node remove`.
 pub(crate) async fn remove(args: &RemoveNodesArgs) -> CliResult {
-    let Connection { client, local } = connect::to_cluster(&args.options.target)?;
+    let Connection { client, local, .. } = connect::to_cluster(&args.options.target)?;
     // The node that was named with --api may be one that leaves.
     let client = client.with_more_urls(&client.status().await?.endpoints.api);
     let change = MemberChange::Remove { nodes: args.nodes.clone() };

@@ -72,6 +72,10 @@ pub(crate) async fn read_startup(
             conn = accept_tls(PrefixedStream::new(head.to_vec(), conn), config)
                 .await
                 .map_err(PostgresStartupError::Tls)?;
+            // The endpoint of a volume has no protocol name, and also takes the clients of a tunnel.
+            if config.alpn_protocols.is_empty() {
+                return Ok((conn, StartupRequest::Session(Vec::new())));
+            }
             // PostgreSQL requires the protocol name, too. Otherwise a client of another protocol could be led
             // to this port.
             if !matches!(&conn, Conn::Tls(s) if s.get_ref().1.alpn_protocol() == Some(b"postgresql")) {

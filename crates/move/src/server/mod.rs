@@ -5,6 +5,7 @@ mod postgres;
 mod quoting;
 mod session;
 
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use trine_engine::mysql::Dialect;
 pub(crate) use self::postgres::Parameters;
 pub(crate) use self::quoting::{mysql_literal, postgres_literal};
 pub(crate) use self::session::{Driver, Row, Session};
-use crate::error::{MoveInError, MoveResult};
+use crate::error::{Cause, MoveInError, MoveResult};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a client of the source may wait for a table that the move reads.
@@ -45,6 +46,13 @@ pub(crate) const MYSQL_SESSION: &str = "set names utf8mb4; set sql_mode = '', ti
     sql_quote_show_create = 1, timestamp = default /*M! , max_statement_time = 0 */ \
     /*!50708 , max_execution_time = 0 */ /*!80017 , print_identified_with_as_hex = on */ \
     /*!80030 , show_gipk_in_create_table_and_information_schema = on */";
+
+const POSTGRES_TLS: &str = "check the address. A source needs a trusted certificate for its name: add \
+    ?sslrootcert=FILE to the URL, with the file of its CA. With sslmode=verify-ca, any name will do. Where \
+    nobody can intercept the rows, use sslmode=require, or sslmode=disable for a source without TLS";
+const MYSQL_TLS: &str = "check the address. A source needs a trusted certificate: add ?ssl-ca=FILE to the \
+    URL, with the file of its CA. Where nobody can intercept the rows, use ssl-mode=required, or \
+    ssl-mode=disabled for a source without TLS";
 
 pub(crate) const NO_SUCH_TABLE: &str = "1146";
 pub(crate) const IS_READ_ONLY: &str = "select concat(@@read_only) not in ('0', 'OFF')";
@@ -73,6 +81,10 @@ fn encoded(text: &str) -> String {
 fn wrong_url() -> MoveInError {
     MoveInError::wrong_use("this is not the URL of a server")
         .hint("write postgresql://USER@HOST:PORT or mysql://USER@HOST:PORT, with %40 for an @ in a name")
+}
+
+fn is_loopback(host: &str) -> bool {
+    host == "localhost" || host.parse().is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 fn home_file(name: &str) -> PathBuf {
@@ -118,6 +130,11 @@ impl Server {
         if dialect.is_none() && Parameters::of(&url, None, false).get("dbname").is_empty() {
             url = with_parameter(&url, "dbname", "postgres");
         }
+        if dialect.is_none() {
+            for (key, value) in Parameters::of(&url, None, true).default_tls() {
+                url = with_parameter(&url, key, value);
+            }
+        }
         Ok(Self { dialect, url, password, bin_dir: bin_dir.map(Path::to_owned), node_user: None })
     }
 
@@ -128,7 +145,8 @@ impl Server {
     pub async fn at(url: &str, bin_dir: Option<&Path>) -> Result<Self, MoveInError> {
         let mut this = Self::unchecked(url, bin_dir)?;
         let mut session = this.open(None).await.map_err(|error| {
-            error.hint("check the address and the password, which can be in PGPASSWORD or MYSQL_PWD")
+            let usual = "check the address and the password, which can be in PGPASSWORD or MYSQL_PWD";
+            if error.hint.is_some() { error } else { error.hint(usual) }
         })?;
         if session.row("select version()").await?.text(0).contains("MariaDB") {
             this.dialect = Some(Dialect::MariaDb);
@@ -148,14 +166,21 @@ impl Server {
         Self { dialect, url, password: Some(password.to_owned()), bin_dir, node_user: Some(user) }
     }
 
-    /// The URL with the password that the environment has, if it has none itself.
+    /// The URL with the password and the choice of TLS that the environment has, which the nodes lack.
     #[must_use]
     pub fn complete_url(url: &str) -> String {
         let name = if url.trim().starts_with("postgres") { "PGPASSWORD" } else { "MYSQL_PWD" };
-        match (split_password(url), std::env::var(name)) {
+        let mut url = match (split_password(url), std::env::var(name)) {
             (Some((_, url, None)), Ok(password)) => with_password(&url, &password),
             _ => url.trim().to_owned(),
+        };
+        let [own, all] = [false, true].map(|uses_environment| Parameters::of(&url, None, uses_environment));
+        for key in ["sslmode", "sslrootcert"] {
+            if url.starts_with("postgres") && own.get(key) != all.get(key) {
+                url = with_parameter(&url, key, all.get(key));
+            }
         }
+        url
     }
 
     /// For PostgreSQL: the URL of a database, without the password. Of several hosts, it means the primary.
@@ -186,7 +211,12 @@ impl Server {
     /// A session with the settings that any client gets.
     pub(crate) async fn open_plain(&self, database: Option<&str>) -> MoveResult<Session> {
         let place = if self.node_user.is_some() { "the cluster" } else { "the source" };
-        let failed = |error: MoveInError| error.at(format!("can't log in to {place}"));
+        let failed = |error: MoveInError| {
+            let may_be_tls = self.node_user.is_none() && error.cause == Cause::Other && !error.is_wrong_use;
+            let remedy = if self.dialect.is_none() { POSTGRES_TLS } else { MYSQL_TLS };
+            let error = if may_be_tls { error.hint(remedy) } else { error };
+            error.at(format!("can't log in to {place}"))
+        };
         if self.dialect.is_some() {
             let connection =
                 Box::pin(mysql::connect(&self.url, self.password.as_deref())).await.map_err(failed)?;

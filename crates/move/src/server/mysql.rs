@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use mysql_async::{ClientIdentity, Conn, Error, OptsBuilder, SslOpts};
 
-use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, section, wrong_url};
+use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, is_loopback, section, wrong_url};
 use crate::error::{MoveInError, MoveResult};
 
 pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Conn> {
@@ -16,8 +16,9 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         given.map(|(key, value)| (key.replace(['-', '_'], ""), value)).collect();
     let get = |key: &str| all.get(key).cloned();
     let user = Some(decoded(url.username())).filter(|user| !user.is_empty()).or(get("user"));
+    let host = url.host_str().ok_or_else(wrong_url)?.trim_matches(['[', ']']);
     let options = OptsBuilder::default()
-        .ip_or_hostname(url.host_str().ok_or_else(wrong_url)?.trim_matches(['[', ']']))
+        .ip_or_hostname(host)
         .tcp_port(url.port().unwrap_or(3306))
         .socket(get("socket"))
         .prefer_socket(false)
@@ -31,6 +32,7 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         (Some(false), ..) => "disabled",
         (_, Some(true), _) => "verify_identity",
         (.., Some(_)) => "verify_ca",
+        (_, None, _) if !is_loopback(host) => "verify_identity",
         _ => "preferred",
     };
     let mode = get("sslmode").map_or(implied.to_owned(), |mode| mode.to_lowercase());

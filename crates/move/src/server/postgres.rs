@@ -1,20 +1,16 @@
 //! Logs in to PostgreSQL with the URL, the variables and the files that libpq would use.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::ClientConfig;
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::{CONNECT_TIMEOUT, decoded, home_file, section};
+use super::{CONNECT_TIMEOUT, decoded, home_file, is_loopback, section};
 use crate::error::{MoveInError, MoveResult};
 
 /// The parameters that the driver reads itself, and those that it leaves to its user.
@@ -30,6 +26,9 @@ const OF_DRIVER: [&str; 9] = [
     "sslnegotiation",
 ];
 const OTHERS: [&str; 5] = ["sslmode", "sslrootcert", "sslcert", "sslkey", "passfile"];
+/// The machine's trusted certificates on Debian, Red Hat and SUSE.
+const CA_BUNDLES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
 #[derive(Clone)]
 pub(crate) struct Parameters(BTreeMap<String, String>);
@@ -83,6 +82,22 @@ impl Parameters {
             Self(own)
         };
         (0..self.get("host").split(',').count()).map(one).collect()
+    }
+
+    /// What the URL must add, so that libpq's programs check the source as well. By itself, libpq checks
+    /// nothing, and tries again without TLS.
+    pub(super) fn default_tls(&self) -> Vec<(&'static str, &'static str)> {
+        let is_near = |one: &Self| match one.get("hostaddr") {
+            "" => one.get("host").starts_with('/') || is_loopback(one.get("host")),
+            address => is_loopback(address),
+        };
+        if !self.get("sslmode").is_empty() || self.hosts().iter().all(is_near) {
+            return Vec::new();
+        }
+        // Only libpq 16 knows `system`.
+        let bundle = CA_BUNDLES.into_iter().find(|path| Path::new(path).exists());
+        let bundle = bundle.filter(|_| self.file("sslrootcert", ".postgresql/root.crt").is_none());
+        [("sslmode", "verify-full")].into_iter().chain(bundle.map(|path| ("sslrootcert", path))).collect()
     }
 
     fn file(&self, key: &str, usual: &str) -> Option<PathBuf> {
@@ -144,22 +159,14 @@ impl Parameters {
         let read = |path: PathBuf| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
         let is_system = self.get("sslrootcert") == "system";
         let trusted = match self.file("sslrootcert", ".postgresql/root.crt") {
-            _ if is_system => Some(rustls_native_certs::load_native_certs().certs),
+            _ if is_system => Some(trine_egress::machine_certificates()),
             None if self.get("sslmode").starts_with("verify") => {
                 return Err("name the CA's file with sslrootcert".into());
             }
             file => file.map(read).transpose()?,
         };
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
         let checks_name = is_system || self.get("sslmode") == "verify-full";
-        let verifier = Verifier {
-            trusted,
-            checks_name,
-            binds_channel: self.get("channel_binding") == "require",
-            algorithms: provider.signature_verification_algorithms,
-        };
-        let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+        let builder = trine_egress::checking(trusted, checks_name, self.get("channel_binding") == "require")?;
         let mut config = match self
             .file("sslcert", ".postgresql/postgresql.crt")
             .zip(self.file("sslkey", ".postgresql/postgresql.key"))
@@ -174,76 +181,25 @@ impl Parameters {
     }
 }
 
-/// Checks as much as `sslmode` asks for.
-#[derive(Debug)]
-struct Verifier {
-    /// `None`: any server will do, so its signatures prove nothing either.
-    trusted: Option<Vec<CertificateDer<'static>>>,
-    checks_name: bool,
-    binds_channel: bool,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-type Signed = Result<HandshakeSignatureValid, rustls::Error>;
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        // The trusted file may be the server's own certificate.
-        if let Some(trusted) = self.trusted.as_ref().filter(|trusted| !trusted.contains(own)) {
-            let (parsed, mut roots) = (own.try_into()?, RootCertStore::empty());
-            roots.add_parsable_certificates(trusted.iter().cloned());
-            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain, now, self.algorithms.all)?;
-            if self.checks_name {
-                verify_server_name(&parsed, name)?;
-            }
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        text: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Signed {
-        self.judge(verify_tls12_signature(text, own, signed, &self.algorithms))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        text: &[u8],
-        own: &CertificateDer<'_>,
-        signed: &DigitallySignedStruct,
-    ) -> Signed {
-        self.judge(verify_tls13_signature(text, own, signed, &self.algorithms))
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-impl Verifier {
-    /// rustls reads no certificate of X.509 version 1, which libpq takes.
-    fn judge(&self, signed: Signed) -> Signed {
-        if self.trusted.is_some() || self.binds_channel {
-            signed
-        } else {
-            Ok(HandshakeSignatureValid::assertion())
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_source_in_the_network_is_verified_unless_the_url_decides() {
+        for (rest, is_verified) in [
+            ("old/db", true),
+            ("localhost,old/db", true),
+            ("localhost/db?hostaddr=10.0.0.1", true),
+            ("old/db?sslrootcert=ca.pem", true),
+            ("old/db?sslmode=disable", false),
+            ("127.0.0.2,[::1],localhost/db", false),
+            ("/db", false),
+        ] {
+            let added = Parameters::of(&format!("postgresql://u@{rest}"), None, false).default_tls();
+            assert_eq!(added.contains(&("sslmode", "verify-full")), is_verified, "{rest}");
+        }
+    }
 
     #[test]
     fn a_url_means_what_it_means_to_libpq() {

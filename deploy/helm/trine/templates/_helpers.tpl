@@ -126,6 +126,9 @@ subjects: [{kind: ServiceAccount, name: {{ quote $name }}, namespace: {{ quote .
 {{- if .Values.store.claim }}
 - {name: store, mountPath: /mnt/store}
 {{- end }}
+{{- if (.Values.follow).urlSecret }}
+- {name: source, mountPath: /mnt/source}
+{{- end }}
 {{- range .Values.extraVolumeMounts }}
 - {{ toJson . }}
 {{- end }}
@@ -134,6 +137,9 @@ subjects: [{kind: ServiceAccount, name: {{ quote $name }}, namespace: {{ quote .
 {{- define "trine.ownVolumes" }}
 {{- with .Values.store.claim }}
 - {name: store, persistentVolumeClaim: {claimName: {{ quote . }}}}
+{{- end }}
+{{- with (.Values.follow).urlSecret }}
+- {name: source, secret: {secretName: {{ quote . }}, items: [{key: ca.pem, path: ca.pem}], optional: true}}
 {{- end }}
 {{- range .Values.extraVolumes }}
 - {{ toJson . }}

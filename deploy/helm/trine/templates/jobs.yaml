@@ -75,6 +75,10 @@ spec:
 {{- $follow := .Values.follow | default dict }}
 {{- $follows := or $follow.store $follow.urlSecret }}
 {{- $isPostgres := eq .Values.engine "postgres" }}
+{{- $options := "?ssl-mode=VERIFY_IDENTITY&ssl-ca=" }}
+{{- if $isPostgres }}
+{{- $options = "?connect_timeout=30&tcp_user_timeout=5000&keepalives_idle=1&keepalives_interval=1&sslmode=verify-full&sslrootcert=" }}
+{{- end }}
 {{- /* Tools that prune by this label would delete the Secrets. */}}
 {{- $metadata := include "trine.metadata" (dict "top" .) | fromJson }}
 {{- $_ := set $metadata "labels" (omit $metadata.labels "app.kubernetes.io/instance" "app.kubernetes.io/name") }}
@@ -82,7 +86,7 @@ spec:
       "METADATA" (toJson $metadata) "SIZE" .Values.storage.size
       "GIVEN" (list (.Values.secrets).app (.Values.secrets).cluster | compact | join " ")
       "PORT" (include "trine.port" .) "SCHEME" (ternary "postgresql" "mysql" $isPostgres)
-      "OPTIONS" (ternary "?connect_timeout=30&tcp_user_timeout=5000&keepalives_idle=1&keepalives_interval=1" "" $isPostgres)
+      "OPTIONS" (printf "%s%%2Fetc%%2F%s%%2Fca.pem" $options (include "trine.appSecret" .))
       "FOLLOW" (include "trine.follow" $follow) "FOLLOWS" ($follows | default "") "SOURCE" ($follow.store | default "") }}
 {{- /* These Secrets may be deleted later. */}}
 {{- if $follow.store }}

@@ -9,8 +9,8 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 use futures::future::BoxFuture;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
+use trine_drill::UriStream;
 
 use super::{ClientSession, Failure, WorkloadRequest, WorkloadResponse, list_of};
 use crate::cluster::Cluster;
@@ -21,7 +21,7 @@ const LONGEST: usize = 64 << 20;
 
 /// A connection that stays open.
 pub struct Sqlite {
-    stream: BufReader<TcpStream>,
+    stream: BufReader<UriStream>,
     /// The user and the password, in Base64 for the HTTP header.
     login: String,
 }
@@ -53,10 +53,9 @@ impl Sqlite {
     }
 
     async fn connect_one(uri: &str) -> Result<Self> {
-        let rest = uri.strip_prefix("http://").context("a URI of the server begins with http://")?;
-        let (login, address) = rest.rsplit_once('@').context("no login in the URI")?;
-        let stream = TcpStream::connect(address.trim_end_matches('/')).await?;
-        stream.set_nodelay(true)?;
+        let (_, rest) = uri.split_once("://").context("no scheme in the URI")?;
+        let (login, _) = rest.rsplit_once('@').context("no login in the URI")?;
+        let stream = dsn::stream_to(uri).await?;
         let mut session = Self { stream: BufReader::new(stream), login: BASE64_STANDARD.encode(login) };
         // An endpoint accepts a connection before it knows whether there is a database behind it.
         session.rows("select 1").await?;
@@ -82,6 +81,7 @@ impl Sqlite {
             sql.len()
         );
         self.stream.get_mut().write_all(format!("{head}\r\n\r\n{sql}").as_bytes()).await?;
+        self.stream.flush().await?;
         let status = self.line().await?;
         let mut length = 0;
         loop {

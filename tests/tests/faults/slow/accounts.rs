@@ -41,7 +41,8 @@ fn with_certificates(options: Options) -> Result<(tempfile::TempDir, Options)> {
     let set = |options: Options, (key, name)| {
         options.set(&format!("endpoint.{key}={:?}", folder.path().join(name)))
     };
-    let options = files.into_iter().fold(options, set);
+    // The database's own rules decide about TLS, as on the plain server.
+    let options = files.into_iter().fold(options.set("endpoint.tls='offer'"), set);
     Ok((folder, options))
 }
 

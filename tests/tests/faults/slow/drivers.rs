@@ -96,6 +96,8 @@ fn each_driver_connects(cluster: &Cluster, has_tls: bool) -> Result<()> {
         ensure!(!by_host.contains(&cluster.node("n3").address), "{by_host}");
         let mut cases = vec![(with(&[])?, "at-primary"), (by_host, "at-standby")];
         if has_tls {
+            let printed = &cases[0].0;
+            ensure!(printed.contains("ca.pem") || printed.contains("CERTIFICATE"), "no CA in {printed}");
             cases.push((with(&["--host", "127.0.0.1:7433", "--ssl-ca", &ca])?, "at-standby"));
             cases.push((with(&["--host", Haproxy::WRITER, "--ssl-ca", &wrong_ca])?, "certific"));
             cases.push((with(&["--reader", "--ssl-ca", &ca])?, "at-standby"));
@@ -142,24 +144,24 @@ fn drivers_pass_over_the_first_node(cluster: &Cluster) -> Result<()> {
     drivers.iter().zip(urls).try_for_each(|(driver, url)| eventually(cluster, driver, &[(url, "at-primary")]))
 }
 
-fn try_drivers(database: TestDatabase, addresses: AddressKind, tls: &str) -> Result<()> {
+fn try_drivers(database: TestDatabase, addresses: AddressKind, tls: Option<&str>) -> Result<()> {
     let _lock = trine_tests::machine_lock::lock_machine()?;
-    let options =
-        Options { addresses, ..Options::network() }.with(database).set(&format!("endpoint.tls={tls:?}"));
+    let mut options = Options { addresses, ..Options::network() }.with(database);
+    options.set.extend(tls.map(|tls| format!("endpoint.tls={tls:?}")));
     let cluster = start(&format!("drivers-{database:?}-{addresses:?}"), &options)?;
-    each_driver_connects(&cluster, tls != "off")
+    each_driver_connects(&cluster, tls != Some("off"))
         .and_then(|()| drivers_pass_over_the_first_node(&cluster))
         .inspect_err(|_| eprintln!("{}", cluster.describe()))
 }
 
 #[test]
 fn postgres_with_ipv6() -> Result<()> {
-    try_drivers(TestDatabase::Postgres, AddressKind::Ipv6, "require")
+    try_drivers(TestDatabase::Postgres, AddressKind::Ipv6, None)
 }
 
 #[test]
 fn mariadb_with_names() -> Result<()> {
-    try_drivers(TestDatabase::Mariadb, AddressKind::Name, "require")
+    try_drivers(TestDatabase::Mariadb, AddressKind::Name, None)
 }
 
 mod soak {
@@ -167,21 +169,21 @@ mod soak {
 
     #[test]
     fn postgres_with_names() -> Result<()> {
-        try_drivers(TestDatabase::Postgres, AddressKind::Name, "offer")
+        try_drivers(TestDatabase::Postgres, AddressKind::Name, Some("offer"))
     }
 
     #[test]
     fn postgres_without_tls() -> Result<()> {
-        try_drivers(TestDatabase::Postgres, AddressKind::Ipv4, "off")
+        try_drivers(TestDatabase::Postgres, AddressKind::Ipv4, Some("off"))
     }
 
     #[test]
     fn mysql_with_ipv6() -> Result<()> {
-        try_drivers(TestDatabase::Mysql, AddressKind::Ipv6, "require")
+        try_drivers(TestDatabase::Mysql, AddressKind::Ipv6, Some("require"))
     }
 
     #[test]
     fn mysql_without_tls() -> Result<()> {
-        try_drivers(TestDatabase::Mysql, AddressKind::Ipv4, "off")
+        try_drivers(TestDatabase::Mysql, AddressKind::Ipv4, Some("off"))
     }
 }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::mariadb::NodeSession;
@@ -29,6 +29,13 @@ fn with_source(options: &Options, body: impl FnOnce(&Cluster, &Path) -> Result<(
         let folder = cluster.dir().with_extension("source");
         fs::create_dir(&folder)?;
         run(Command::new("chmod").arg("777").arg(&folder))?;
+        let script = format!(
+            "new='openssl req -x509 -newkey rsa:2048 -nodes'
+            $new -subj /CN=team -keyout ca.key -out ca.pem
+            $new -subj /CN=old -keyout key.pem -out cert.pem -CA ca.pem -CAkey ca.key \
+            -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:{HOST}"
+        );
+        run(Command::new("sh").args(["-ec", &script]).current_dir(&folder))?;
         body(cluster, &folder)?;
         cluster.client_namespace().kill_all();
         let shown = format!("{:?}{:?}", cluster.trine(&["status", "--json"])?, cluster.events()?);
@@ -94,13 +101,35 @@ fn postgres_url(login: &str, database: &str) -> String {
     format!("postgresql://{login}@{HOST}:5432/{database}")
 }
 
-/// Makes the accounts, and returns the superuser's URL.
-fn prepare_postgres(cluster: &Cluster) -> Result<String> {
+/// The file of the CA that has signed the source's certificate.
+fn source_ca(cluster: &Cluster) -> String {
+    format!("{}/ca.pem", cluster.dir().with_extension("source").display())
+}
+
+fn postgres_source(cluster: &Cluster, user: &str) -> String {
+    format!("{}?sslrootcert={}", postgres_url(&format!("{user}:{SECRET}"), "postgres"), source_ca(cluster))
+}
+
+fn mysql_source(cluster: &Cluster) -> String {
+    format!("mysql://mover:{SECRET}@{HOST}?ssl-ca={}", source_ca(cluster))
+}
+
+/// A move without the source's CA is refused, and says what the URL needs.
+fn needs_the_ca(cluster: &Cluster, url: &str) -> Result<()> {
+    let (bare, added) = url.split_once('?').context("no parameter")?;
+    let examined = cluster.command().args(["examine", bare]).output()?;
+    let (said, key) =
+        (String::from_utf8_lossy(&examined.stderr), added.split('=').next().unwrap_or_default());
+    ensure!(said.contains("invalid peer certificate") && said.contains(&format!("?{key}=")), "{examined:?}");
+    Ok(())
+}
+
+/// Makes the accounts.
+fn prepare_postgres(cluster: &Cluster) -> Result<()> {
     let admin = postgres_url(&format!("postgres:{SECRET}"), "postgres");
     wait_until("the source", SOON, || Ok(value(cluster, &admin, "select pg_is_in_recovery()")? == "f"))?;
     value(cluster, &admin, "create role shop login password 'well-known'")?;
-    value(cluster, &admin, "create database app owner shop")?;
-    Ok(admin)
+    value(cluster, &admin, "create database app owner shop").map(drop)
 }
 
 fn plain_postgres(cluster: &Cluster, folder: &Path) -> Result<String> {
@@ -108,13 +137,15 @@ fn plain_postgres(cluster: &Cluster, folder: &Path) -> Result<String> {
     fs::write(&password, SECRET)?;
     run(postgres::program("initdb")?.args(["-N", "-E", "UTF8", "--pwfile"]).arg(password).arg(&data))?;
     fs::write(data.join("pg_hba.conf"), "host all,replication all all scram-sha-256\n")?;
+    postgres::chown_to_postgres(&folder.join("key.pem"))?;
     start_postgres(cluster, folder)?;
-    prepare_postgres(cluster)
+    prepare_postgres(cluster).map(|()| postgres_source(cluster, "postgres"))
 }
 
 fn start_postgres(cluster: &Cluster, folder: &Path) -> Result<()> {
     let settings = ["-h", HOST, "-k", "", "--wal_level=logical", "--log_min_messages=fatal", "-D"];
-    start(cluster, postgres::program("postgres")?.args(settings).arg(folder.join("data")))
+    let tls = ["-l", "--ssl_cert_file=../cert.pem", "--ssl_key_file=../key.pem"];
+    start(cluster, postgres::program("postgres")?.args(tls).args(settings).arg(folder.join("data")))
 }
 
 fn stop_postgres(folder: &Path) -> Result<()> {
@@ -167,6 +198,7 @@ fn a_postgresql_moves_in_by_streaming() -> Result<()> {
         stop_postgres(folder)?;
         start_postgres(cluster, folder)?;
         wait_until("the source", SOON, || value(cluster, &admin, postgres::MANY_ORIGINS).map(|_| true))?;
+        needs_the_ca(cluster, &admin)?;
         streams(cluster, &admin, || stop_postgres(folder))
     })
 }
@@ -206,6 +238,8 @@ fn plain_mysql(
         "--loose-mysqlx=OFF",
     ]);
     server.arg(format!("--socket={}", socket.display())).arg(format!("--log-error={}/log", folder.display()));
+    run(Command::new("chown").arg("mysql").arg(folder.join("key.pem")))?;
+    server.args(["cert", "key"].map(|file| format!("--ssl-{file}={}/{file}.pem", folder.display())));
     start(cluster, server.args(more))?;
     let root = wait_for("the source", SOON, || NodeSession::open(&socket, "root", None).map(Some))?;
     // RDS gives no more than this.
@@ -238,7 +272,8 @@ fn by_binary_log(database: TestDatabase) -> Result<()> {
         let log_in = |socket: &Path| NodeSession::open(socket, "shop", Some("well-known".to_owned()));
         log_in(&socket)?;
         let writer = ledger(cluster, &format!("mysql://shop:well-known@{HOST}:3306/app"))?;
-        cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
+        needs_the_ca(cluster, &mysql_source(cluster))?;
+        cluster.follow(&options, &[&mysql_source(cluster)])?;
         follows(cluster, &writer)?;
         root.rows(
             "insert into items values (1), (2); flush binary logs; alter table items add name text \
@@ -292,7 +327,7 @@ fn a_postgresql_moves_into_a_newer_one_without_a_superuser() -> Result<()> {
             insert into items (what) values ('a'), ('b'); create materialized view seen as select \
             count(*) from items",
         )?;
-        let source = postgres_url(&format!("mover:{SECRET}"), "postgres");
+        let source = postgres_source(cluster, "mover");
         let refusal = format!("{:?}", cluster.follow(&options, &[&source]));
         ensure!(refusal.contains("items has no primary key"), "{refusal}");
         value(cluster, &shop, "alter table items add primary key (id)")?;
@@ -384,7 +419,7 @@ mod soak {
                 wait_until("a member of Patroni", SOON, || value(cluster, &url, "select").map(|_| true))?;
             }
             prepare_postgres(cluster)?;
-            let both = format!("postgresql://postgres:{SECRET}@{HOST}:5433,{HOST}:5432/postgres");
+            let both = format!("postgresql://postgres:{SECRET}@{HOST}:5433,{HOST}:5432?sslmode=disable");
             streams(cluster, &both, || {
                 let control = |arguments: &[&str]| {
                     let mut command =

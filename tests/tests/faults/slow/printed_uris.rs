@@ -171,7 +171,10 @@ mod soak {
             let uri = format!("{}@{}", uri.rsplit_once('@').context("no user")?.0, Haproxy::WRITER);
             let ask = |words: &[&str]| {
                 let mut command = cluster.client_namespace().command("timeout".as_ref());
-                run(command.args(["50", "redis-cli", "-u", &uri]).args(words))
+                command
+                    .args(["50", "redis-cli", "-u", &uri, "--cacert"])
+                    .arg(cluster.dir().join("ca/ca.pem"));
+                run(command.args(words))
             };
             ensure!(ask(&["set", "a", "kept"])?.trim() == "OK");
             silence(cluster, &cluster.primary()?)?;

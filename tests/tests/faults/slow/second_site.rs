@@ -49,7 +49,8 @@ pub(super) fn with_two_sites_of(
         Cluster::create("site-b", plain)?.watched(|second| {
             second.follow(plain, &[&store.url, "--key-file", &store.key_file().to_string_lossy()])?;
             second.wait_site("is_well", true)?;
-            ensure!(first.writers()? == second.writers()?, "the passwords differ");
+            let (ours, theirs) = (first.writers()?, second.writers()?);
+            ensure!(ours.split('?').next() == theirs.split('?').next(), "the passwords differ");
             let refusal = second.trine(&["promote", "--wait", "0s"])?;
             ensure!(refusal.status.code() == Some(3), "{refusal:?}");
             body(first, second, writer, &store)

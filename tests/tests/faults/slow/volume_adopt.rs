@@ -67,6 +67,7 @@ fn a_snapshot_of_redis_and_the_files_beside_it_reach_another_node() -> Result<()
     cluster.kill_node("n1")?;
     let primary = cluster.wait_new_primary(epoch)?.primary.context("no primary")?;
     let mut client = cluster.client_namespace().command("redis-cli".as_ref());
+    client.arg("--cacert").arg(cluster.dir().join("ca/ca.pem"));
     client.args(["-u", &cluster.writer_at(&[&primary])?, "get", "answer"]);
     let answer = wait_for("an answer", Duration::from_secs(60), || namespace::run(&mut client).map(Some))?;
     ensure!(answer.trim() == "42", "{answer}");

@@ -171,6 +171,7 @@ fn risk(draft: &Draft, state: &ClusterState, change: &SettingChange) -> Option<S
         }
         ("volume.grade", "memory") => "A standby will acknowledge writes that are not on its disk yet.",
         ("endpoint.tls", "require") => "Clients that do not encrypt will be refused.",
+        ("endpoint.tls", "remote") => "Clients that do not encrypt will be refused, except on the loopback.",
         ("endpoint.tls", "off") => "Clients that insist on encryption will not connect.",
         ("endpoint.proxy_protocol", "true") => "Connections without a PROXY header will be refused.",
         ("endpoint.proxy_protocol", _) => "Connections with a PROXY header will fail.",

@@ -95,7 +95,7 @@ fn a_postgresql_15_moves_into_18() -> Result<()> {
             "create role mover login replication password '{SECRET}' in role shop; \
             alter role mover set statement_timeout = 200; alter role mover set timezone = 'Asia/Tokyo'"
         ))?;
-        let source = postgres_url(&format!("mover:{SECRET}"), "postgres");
+        let source = postgres_source(cluster, "mover");
         ensure!(format!("{:?}", cluster.follow(&options, &[&source])).contains("alter role mover bypassrls"));
         root("alter role mover bypassrls")?;
         let churn = "do $$ begin for i in 1..20 loop update items set n = n + 1 where id in (1, 2, (select \
@@ -212,9 +212,7 @@ fn moves_by_binary_log(database: TestDatabase, options: &Options) -> Result<()> 
             damage: MYSQL_DAMAGE,
             repair: &["set global div_precision_increment = 4"],
         };
-        proves_itself(cluster, &case, || {
-            cluster.follow(options, &[&format!("mysql://mover:{SECRET}@{HOST}")])
-        })?;
+        proves_itself(cluster, &case, || cluster.follow(options, &[&mysql_source(cluster)]))?;
         // Only the pause can find this.
         new("insert into x values (1)")?;
         root.rows("set global read_only = on")?;

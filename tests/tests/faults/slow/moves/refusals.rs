@@ -84,7 +84,7 @@ fn a_mariadb_that_returns_empty_leaves_the_cluster_its_copy() -> Result<()> {
     let options = Options::network().with(TestDatabase::Mariadb);
     with_source(&options, |cluster, folder| {
         let root = plain_mysql(cluster, folder, TestDatabase::Mariadb, &[])?;
-        let url = format!("mysql://mover:{SECRET}@{HOST}");
+        let url = mysql_source(cluster);
         for (change, words) in [
             ("revoke trigger on *.* from mover", "needs the right TRIGGER"),
             ("grant trigger on *.* to mover; set global gtid_slave_pos = '1-1-1'", "it is a replica"),
@@ -122,7 +122,7 @@ fn an_idle_superuser_of_mariadb_can_not_write_after_the_promotion() -> Result<()
         let write =
             || value(cluster, &format!("mysql://shop:well-known@{HOST}:3306/app"), "insert t values ()");
         write()?;
-        cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
+        cluster.follow(&options, &[&mysql_source(cluster)])?;
         cluster.wait_site("is_well", true)?;
         root.rows("set global read_only = on")?;
         says(cluster, &PROMOTE, 3, "read_only does not stop shop")?;
@@ -144,7 +144,7 @@ fn gives_way(database: TestDatabase) -> Result<()> {
         )?;
         (0..16).try_for_each(|_| root.rows("insert into big (t) select t from big").map(drop))?;
         root.rows("analyze table big; set lock_wait_timeout = 8")?;
-        cluster.follow(&options, &[&format!("mysql://mover:{SECRET}@{HOST}")])?;
+        cluster.follow(&options, &[&mysql_source(cluster)])?;
         let new = wait_for("the primary", SOON, || NodeSession::of(cluster, &cluster.primary()?).map(Some))?;
         // The lock keeps the copy within the large table. Taken sooner, it would hold up the schema.
         wait_until("the first row", SOON, || Ok(!new.rows("select i from app.small")?.is_empty()))?;

@@ -262,7 +262,8 @@ fn first_field(message: SimpleQueryMessage) -> Option<String> {
 }
 
 async fn connect_postgres(uri: &str, unasked: Arc<Received>) -> Result<tokio_postgres::Client> {
-    let (client, mut connection) = timeout(LONG, tokio_postgres::connect(uri, NoTls)).await??;
+    let host = trine_drill::LibpqHost::all_of(uri)?.remove(0);
+    let (client, mut connection) = timeout(LONG, host.config.connect(host.tls().await?)).await??;
     tokio::spawn(async move {
         let end = loop {
             match poll_fn(|cx| connection.poll_message(cx)).await {
