@@ -117,7 +117,7 @@ secrets() {
         tar -xC "$work"
     remove db
     kubectl delete secret db-app
-    install db "${backed[@]}" --set "restore.from=$store,restore.keySecret=db-cluster"
+    install db "${backed[@]}" --set "restore.from=$store,restore.keySecret=db-cluster,restore.replace=db"
     equal "$(lost_rows) $(key db-app password)" '0 my own/@pass'
     await is_healthy
     result "a restore has the old name and password"

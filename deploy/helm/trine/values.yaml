@@ -63,6 +63,8 @@ restore:
   # As for `trine restore --to` and `--cluster`.
   to: latest
   cluster: ""
+  # This release's name, to stop the old cluster of this name if it runs or comes back. Not for a rehearsal.
+  replace: ""
 
 monitoring:
   # Lets everybody who reaches a pod read /metrics on its port 8008.

@@ -18,9 +18,12 @@ use_up() {
 
 restore() {
     [ -e /restore/store.key ] || refuse "restore.keySecret must name a Secret with the key store.key"
+    # A rehearsal may have copied the values of a real restore.
+    [ "${RESTORE_REPLACE:-$NAME}" = "$NAME" ] || refuse "restore.replace is only for a release with this name"
     install -m 600 /restore/store.key /tmp/old.key
     trine restore --config $dir/trine.toml --from "$RESTORE_FROM" --key-file /tmp/old.key \
-        --to "$RESTORE_TO" ${RESTORE_CLUSTER:+--cluster "$RESTORE_CLUSTER"} "$@"
+        --to "$RESTORE_TO" ${RESTORE_CLUSTER:+--cluster "$RESTORE_CLUSTER"} \
+        ${RESTORE_REPLACE:+--replace "$RESTORE_REPLACE"} "$@"
 }
 
 found() {
@@ -72,6 +75,9 @@ begin() {
         found
     elif grep -sq '"store.url=' /secrets/source.json; then
         refuse "these are the secrets of a second site, and the other may lead: restore with new secrets"
+    elif [ -z "$RESTORE_REPLACE" ]; then
+        refuse "the old cluster $NAME may still run or come back. For a rehearsal, choose another name. To" \
+            "take its place and stop its writes, set restore.replace=$NAME"
     else
         # The cluster keeps its name and secrets, but no longer follows what it has once come from.
         rm -f $dir/state/specification.json

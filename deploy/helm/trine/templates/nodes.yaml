@@ -60,7 +60,7 @@ spec:
           {{- $folder := regexFind "^(file:/*)?/mnt/store/.*" .Values.store.url | regexFind "/mnt/store/.*" | urlParse }}
           {{- $env := dict "POD" (dict "fieldRef" (dict "fieldPath" "metadata.name")) "STORE_FOLDER" $folder.path
                 "RESTORE_FROM" $restore.from "RESTORE_TO" $restore.to "RESTORE_CLUSTER" $restore.cluster
-                "ROUND" (toJson $restore | sha256sum | trunc 8) }}
+                "RESTORE_REPLACE" $restore.replace "ROUND" (omit $restore "replace" | toJson | sha256sum | trunc 8) }}
           {{- include "trine.script" (dict "top" . "file" "files/prepare.sh" "env" $env) | nindent 10 }}
           {{- include "trine.node" . | nindent 10 }}
             - {name: secrets, mountPath: /secrets}
