@@ -94,7 +94,8 @@ async fn prepare(args: &AgentArgs) -> CliResult<(ReplicaSettings, Config)> {
     let store = open_store(&url, &key_file, place.cluster.as_deref()).await?;
     let (mut config, text) = configure(args, store.descriptor(), &key_file, &dir)?;
     let given = config.clone();
-    config.engine.parameters = inherited_parameters(&given, store.specification().await?);
+    config.engine.parameters =
+        inherited_parameters(&given, store.settings_at(u64::MAX).await?.unwrap_or_default());
     let mut config = config.on_this_machine();
     let access = store.access_rules().await?;
     access.iter().for_each(|rules| inherit_access_rules(&mut config, rules));

@@ -1,10 +1,10 @@
 //! Applies the cluster's rules for clients, so that a replica admits nobody whom the nodes refuse, and
-//! the database's parameters from the cluster specification.
+//! the database's parameters, so that it gives the same results.
 
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_config::{ClientTls, Config, StoreConfig, load_store_keys};
+use trine_config::{ClientTls, Config, PARAMETERS, StoreConfig, load_store_keys};
 use trine_platform::error_chain;
 use trine_protocol::{NodeSpecification, Values};
 use trine_store::{AccessRules, PrimarySettings, Store, StoreError};
@@ -15,6 +15,19 @@ use crate::ReplicaError;
 const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 /// The same, while the replica waits for the first rules.
 const WAIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Parts of the names of parameters that suit the machine of a node, or concern its archive.
+const OF_NODE: [&str; 9] = [
+    "archive_",
+    "buffer",
+    "cache_size",
+    "dedicated_server",
+    "huge_page",
+    "log_file_size",
+    "redo_log",
+    "wal_size",
+    "work_mem",
+];
 
 /// The problem of a replica that has started without rules.
 pub(crate) const NO_RULES: &str =
@@ -30,35 +43,40 @@ pub fn inherit_access_rules(config: &mut Config, rules: &AccessRules) {
     }
 }
 
-/// Adds the specification's parameters to the replica's own, which count first. Those in the nodes' files
-/// stay there: they suit these machines, and may name their programs.
+/// Adds the primary's parameters to the replica's own, which count first. Those in the primary's file come
+/// without its sizes, and without what no specification may have: its paths and programs.
 #[must_use]
-pub fn inherited_parameters(own: &Config, specification: NodeSpecification) -> Values {
+pub fn inherited_parameters(own: &Config, primary: PrimarySettings) -> Values {
+    let plain = |name: &str| name.to_ascii_lowercase().replace('-', "_");
+    // A string of JSON is one of TOML.
+    let mut values: Values = (primary.parameters.into_iter())
+        .filter(|(name, _)| !OF_NODE.iter().any(|part| plain(name).contains(part)))
+        .map(|(name, value)| (format!("{PARAMETERS}{name}"), serde_json::Value::from(value).to_string()))
+        .collect();
+    values.extend(primary.specification.unwrap_or_default().values);
     let mut parameters = Values::new();
-    for value in specification.values.into_iter().filter(|(key, _)| key.starts_with("engine.parameters.")) {
+    for value in values.into_iter().filter(|(key, _)| key.starts_with(PARAMETERS)) {
         let alone = NodeSpecification { values: [value].into(), ..Default::default() };
         parameters.extend(own.with_specification(&alone).into_iter().flat_map(|with| with.engine.parameters));
     }
-    let plain = |name: &str| name.to_ascii_lowercase().replace('-', "_");
     parameters.retain(|name, _| own.engine.parameters.keys().all(|own| plain(own) != plain(name)));
     parameters.extend(own.engine.parameters.clone());
     parameters
 }
 
-/// Returns when the store has other rules than `applied`, or a specification that `is_new`.
+/// Returns when the store has other rules than `applied`, or settings of which `is_new` holds.
 pub(crate) async fn wait_for_change(
     mut store: Store,
     config: &StoreConfig,
     applied: Option<&AccessRules>,
-    is_new: impl Fn(NodeSpecification) -> bool,
+    is_new: impl Fn(PrimarySettings) -> bool,
 ) -> ReplicaError {
     loop {
         sleep(if applied.is_some() { CHECK_INTERVAL } else { WAIT_INTERVAL }).await;
         match store.settings_at(u64::MAX).await {
-            Ok(Some(PrimarySettings { hba, requires_tls, specification, .. })) => {
-                if Some(&AccessRules { hba, requires_tls }) != applied
-                    || is_new(specification.unwrap_or_default())
-                {
+            Ok(Some(newest)) => {
+                let rules = AccessRules { hba: newest.hba.clone(), requires_tls: newest.requires_tls };
+                if Some(&rules) != applied || is_new(newest) {
                     return ReplicaError::AccessChanged;
                 }
             }
