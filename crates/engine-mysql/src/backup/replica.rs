@@ -107,6 +107,7 @@ impl ReplicaDatabase for MysqlReplica {
         mysql.return_session(mysql.new_session().await?);
         session.run(ACTION, applier.reset).await?;
         mysql.make_placeholders(&mut session).await?;
+        mysql.refuse_missing_rows(&mut session).await?;
         if let Err(error) = mysql.cache_password("app", &mysql.credentials.get().app).await {
             tracing::warn!(
                 error = error.chain(),

@@ -62,6 +62,19 @@ impl Mysql {
         self.running().memory.missing.as_ref().is_none_or(|names| !names.is_empty())
     }
 
+    /// On a read replica, which has nobody to fetch rows from. A placeholder would read as an empty table.
+    pub(crate) async fn refuse_missing_rows(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        let names: Vec<_> = placeholder::all(session).await?.iter().map(Table::to_string).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        Err(EngineError::Config(format!(
+            "the replica serves nobody, because no backup has the rows of MEMORY tables: change {} to \
+             InnoDB on the primary, and run `trine backup`",
+            listed(&names)
+        )))
+    }
+
     async fn find_missing_rows(&self, session: &mut MysqlSession) -> Result<Vec<Table>, EngineError> {
         let process = self.database_pid()?;
         let tables = placeholder::all(session).await?;
