@@ -299,7 +299,6 @@ async fn start_on(
         connections: Connections::of(engine.clone()),
         administering: Arc::new(Administering::of(engine.clone()).into()),
         voter,
-        floor: crate::node::Saved::floor(disk.clone()),
         events,
         drills: DrillStore::open(disk.clone()),
         availability: Availability::new(disk.clone()),
@@ -335,6 +334,7 @@ async fn start_on(
         rotation,
         secrets: watch::Sender::new(Arc::new(secrets)),
         core: Arc::new(crate::node::Core {
+            floor: crate::node::Saved::floor(disk.clone()),
             barriers: crate::node::Barriers::of(engine.clone()),
             problems: watch::Sender::default(),
             clock: clock.clone(),

@@ -39,6 +39,7 @@ pub(crate) struct Core {
     /// The latest inspection of the database.
     pub(crate) inspection: watch::Sender<Inspection>,
     pub(crate) proof: Saved<OwnProof>,
+    pub(crate) floor: Saved<super::floor::Floor>,
     /// The latest reports of all nodes, from the controller.
     pub(crate) cluster_view: watch::Sender<ClusterView>,
     /// The progress of the copy that is being made.

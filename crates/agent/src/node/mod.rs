@@ -115,7 +115,6 @@ pub(crate) struct Node {
     pub(crate) connections: Connections,
     pub(crate) administering: Arc<tokio::sync::Mutex<Administering>>,
     pub(crate) voter: LocalVoter,
-    pub(crate) floor: Saved<floor::Floor>,
     /// The cluster's events on this node's disk.
     pub(crate) events: Arc<EventLog>,
     /// The drills that this node runs or has run.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use trine_config::EngineKind;
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
 use trine_store::{LogHistory, LogTail, Mark, Marks, Store};
@@ -223,7 +224,7 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         }
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         takeover.set_terms(shipping_terms(cx), cx.node.clock.now());
-        let Some(order) = next_order(&cx.node, takeover.shipper()) else { return };
+        let Some(order) = next_order(&cx.node, takeover.shipper()).await else { return };
         let answers = send_to_all(&cx.node, &order).await;
         let is_done = evaluate(cx, &mut takeover, &order, &answers).await;
         if order.last_backup_ms.is_some() {
@@ -260,8 +261,9 @@ pub(super) fn change_order(node: &Core, change: impl FnOnce(&mut ShipOrder)) {
     });
 }
 
-fn next_order(node: &Core, shipper: &NodeName) -> Option<ShipOrder> {
-    let end = node.store.shipping.borrow().as_ref()?.sample.0.offset;
+async fn next_order(node: &Core, shipper: &NodeName) -> Option<ShipOrder> {
+    let sample = node.store.shipping.borrow().as_ref()?.sample.0.offset;
+    let end = lasting_end(node, shipper, sample).await;
     if let Some(instance) = node.store.instance() {
         use_instance(node, instance);
     }
@@ -269,6 +271,27 @@ fn next_order(node: &Core, shipper: &NodeName) -> Option<ShipOrder> {
         (order.round, order.end, order.shipper) = (order.round + 1, end, shipper.clone());
     });
     node.store.shipping.borrow().as_ref().map(|shipping| shipping.order.clone())
+}
+
+/// How far `shipper` may ship a log that ends at `end`. Read replicas and other sites show all that the store
+/// has, so it gets only what the sync rule covers, which no failover takes back.
+async fn lasting_end(node: &Core, shipper: &NodeName, end: u64) -> u64 {
+    // The other engines do not count a commit that waits for its standbys.
+    if !matches!(node.config().engine.kind, EngineKind::Postgres | EngineKind::MariaDb) {
+        return end;
+    }
+    let state = node.state();
+    let Some(rule) = state.leadership().map(|led| &led.rule) else { return 0 };
+    // A standby ships only what it has itself.
+    let Some(others) = rule.acks.checked_sub(1 + usize::from(rule.standbys.contains(shipper))) else {
+        return end;
+    };
+    let seen = node.engine.inspect().await;
+    let standbys = rule.standbys.iter().filter(|name| *name != shipper);
+    let mut flushed: Vec<u64> = standbys.filter_map(|name| seen.standbys.get(name)?.flushed).collect();
+    flushed.sort_unstable();
+    let floor = Some(node.floor.get(&state)).filter(|floor| floor.epoch == state.epoch);
+    flushed.into_iter().nth_back(others).max(floor.map(|floor| floor.offset)).unwrap_or(0).min(end)
 }
 
 /// Nothing is known about a store that was replaced.
@@ -409,7 +432,10 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
     let shipping = shipping.as_ref()?;
     let limit = cx.config().interval * PATIENCE_INTERVALS + TAKEOVER_TIME;
     if shipping.behind(node.clock.now()) > limit {
-        let reason = takeover.reason().map(|reason| format!(" ({reason})")).unwrap_or_default();
+        let is_held =
+            shipping.order.stored >= Some(shipping.order.end) && !shipping.is_silent(node.clock.now());
+        let reason = takeover.reason().map(|reason| format!(" ({reason})"));
+        let reason = reason.or(is_held.then(|| " (too few standbys have it)".to_owned())).unwrap_or_default();
         return Some(format!("the store lacks more than {} s of the log{reason}", limit.as_secs()));
     }
     let differs = |instance: &String| shipping.order.log.instance.as_ref().is_some_and(|own| own != instance);

@@ -74,7 +74,6 @@ impl TestNode {
             connections: Connections::of(engine.clone()),
             administering: Arc::new(Administering::of(engine.clone()).into()),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
-            floor: crate::node::Saved::floor(disk.clone()),
             events: Arc::new(EventLog::open(disk.clone())),
             pulse: watch::Sender::new(clock.now()),
             drills: DrillStore::open(disk.clone()),
@@ -108,6 +107,7 @@ impl TestNode {
                 notify: std::collections::BTreeMap::new(),
             })),
             core: Arc::new(crate::node::Core {
+                floor: crate::node::Saved::floor(disk.clone()),
                 barriers: crate::node::Barriers::of(engine.clone()),
                 problems: watch::Sender::default(),
                 clock: clock.clone(),

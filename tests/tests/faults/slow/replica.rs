@@ -165,6 +165,85 @@ fn a_replica_refuses_whom_the_nodes_refuse() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn a_replica_has_the_parameters_in_the_files_of_the_nodes() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("replica-zone")?;
+    let options = (store.options(Options::local()))
+        .set("engine.parameters.timezone=Asia/Tokyo")
+        .set("engine.parameters.effective_cache_size=77MB")
+        .set("engine.parameters.archive_cleanup_command=true");
+    let cluster = Cluster::up("replica-zone", &options)?;
+    let mut replica = TestReplica::new(&cluster, &store, &[])?;
+    replica.start()?;
+    replica.wait_state("serving")?;
+    let asked = "select concat(current_setting('timezone'), ' ', current_setting('effective_cache_size') = \
+        '77MB')";
+    let found = replica.query_at(&replica.uri, asked)?;
+    ensure!(found == "Asia/Tokyo f", "{found}");
+    Ok(())
+}
+
+#[test]
+fn a_replica_without_the_rows_of_a_memory_table_serves_nobody() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("replica-memory")?;
+    let cluster =
+        Cluster::up("replica-memory", &store.options(Options::local().with(TestDatabase::Mariadb)))?;
+    let session = NodeSession::of(&cluster, &cluster.primary()?)?;
+    session.rows("create table app.m (i int primary key) engine = memory")?;
+    session.rows("insert into app.m values (1)")?;
+    cluster.trine_ok(&["backup"])?;
+    let mut replica = TestReplica::new(&cluster, &store, &["--max-staleness-ms=0"])?;
+    replica.start()?;
+    let count = || replica.query_at(&replica.uri, "select count(*) from m");
+    wait_until(
+        "a verdict",
+        SOON,
+        || Ok(replica.log().contains("change app.m to InnoDB") || count().is_ok()),
+    )?;
+    ensure!(count().is_err(), "the replica counts {:?}", count());
+    session.rows("alter table app.m engine = innodb")?;
+    cluster.trine_ok(&["backup"])?;
+    replica.wait_result("select count(*) from m", "1")
+}
+
+#[test]
+fn a_replica_never_shows_a_commit_that_no_standby_has() -> Result<()> {
+    let _lock = lock_machine()?;
+    let store = TestStore::create("replica-tail")?;
+    let cluster = Cluster::up("replica-tail", &store.options(Options::local()))?;
+    wait_restorable(&cluster)?;
+    let mut replica = TestReplica::new(&cluster, &store, &["--max-staleness-ms=0"])?;
+    replica.start()?;
+    add_step(&cluster, &replica, "a")?;
+    replica.wait_result(STEPS, "a")?;
+
+    // No standby gets the next commit, so it is the primary's turn to ship.
+    let (before, lost) = (cluster.status()?, cluster.primary()?);
+    let receivers = before.standbys().iter().map(|n| cluster.backend(n, "walreceiver")).collect::<Vec<_>>();
+    let receivers = receivers.into_iter().collect::<Result<Vec<_>>>()?;
+    receivers.iter().try_for_each(|pid| cluster.signal(*pid, Signal::STOP))?;
+    let sql = cluster.sql(&lost, "app")?;
+    wait_until("the primary to lose its standbys", SOON, || {
+        Ok(sql.value("select count(*) from pg_stat_replication")? == "0")
+    })?;
+    sql.value("set synchronous_commit = off; insert into steps values ('x')")?;
+    let shown = || replica.query_at(&replica.uri, STEPS);
+    wait_until("the commit to be shipped or held back", SOON, || {
+        let status = String::from_utf8(cluster.trine(&["status", "--json"])?.stdout)?;
+        Ok(status.contains("too few standbys have it") || shown()? != "a")
+    })?;
+    ensure!(shown()? == "a", "the replica shows what a failover takes back");
+    cluster.kill_node(&lost)?;
+    receivers.iter().try_for_each(|pid| cluster.signal(*pid, Signal::CONT))?;
+    cluster.wait_new_primary(before.epoch)?;
+    add_step(&cluster, &replica, "b")?;
+    replica.wait_result(STEPS, "a,b")?;
+    ensure!(replica.copies() == 1);
+    Ok(())
+}
+
 fn a_replica_follows(database: TestDatabase) {
     let store = TestStore::create(&format!("replica-{database:?}")).unwrap();
     scenario_on(database, "replica", store.options(Options::local()), |s| {
@@ -179,13 +258,13 @@ fn a_replica_follows(database: TestDatabase) {
                 .arguments
                 .push(format!("--set=engine.bin_dir={}", mysql_folder().join("quick").display()));
         }
+        follow_with_one_copy(s, &store, &mut replica)?;
         // The log changes a row that no base backup has.
         let session = NodeSession::of(&s.cluster, &s.cluster.primary()?)?;
         session.rows("create table app.m (i int primary key) engine = memory")?;
         session.rows("insert into app.m values (1)")?;
         s.cluster.trine_ok(&["backup"])?;
         session.rows("update app.m set i = 2")?;
-        follow_with_one_copy(s, &store, &mut replica)?;
         store.json(&s.cluster, &["backup", "verify"])?;
         on_primary(&s.cluster, &replica, "drop table m").map(drop)
     });
@@ -199,15 +278,16 @@ mod soak {
     #[test]
     fn discarded_commits_disappear_and_a_restore_in_place_ends_the_replica() -> Result<()> {
         let _lock = lock_machine()?;
-        let store = TestStore::create("replica-tail")?;
-        let cluster = Cluster::up("replica-tail", &store.options(Options::local()))?;
+        let store = TestStore::create("replica-loss")?;
+        let options = store.options(Options::local()).set("sync.durability=available");
+        let cluster = Cluster::up("replica-loss", &options)?;
         wait_restorable(&cluster)?;
         let mut replica = TestReplica::new(&cluster, &store, &[])?;
         replica.start()?;
         add_step(&cluster, &replica, "a")?;
         replica.wait_result(STEPS, "a")?;
 
-        // No standby gets this commit, so the primary ships it.
+        // The primary goes on alone, and ships this commit.
         let (before, lost) = (cluster.status()?, cluster.primary()?);
         let receivers =
             before.standbys().iter().map(|n| cluster.backend(n, "walreceiver")).collect::<Vec<_>>();
@@ -217,10 +297,13 @@ mod soak {
         wait_until("the primary to lose its standbys", SOON, || {
             Ok(sql.value("select count(*) from pg_stat_replication")? == "0")
         })?;
-        sql.value("set synchronous_commit = local; insert into steps values ('x')")?;
+        sql.value("insert into steps values ('x')")?;
         replica.wait_result(STEPS, "a,x")?;
         cluster.kill_node(&lost)?;
         receivers.iter().try_for_each(|pid| cluster.signal(*pid, Signal::CONT))?;
+        wait_until("the forced failover", SOON, || {
+            cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"]).map(|_| true)
+        })?;
         cluster.wait_new_primary(before.epoch)?;
         add_step(&cluster, &replica, "b")?;
         replica.wait_result(STEPS, "a,b")?;
