@@ -196,7 +196,8 @@ sources() {
     kubectl exec far-0 -- cat /var/lib/trine/tls/ca.pem >"$work/ca.pem"
     kubectl create secret generic old --from-file "$work/ca.pem" \
         --from-literal 'url=postgresql://mover:of-the-mover@far/app?sslrootcert=/mnt/source/ca.pem'
-    install new --set follow.urlSecret=old,secrets.app=db-app,podSecurityContext.runAsUser=50000
+    install new --set follow.urlSecret=old,secrets.app=db-app,podSecurityContext.runAsUser=50000 \
+        --set 'settings.engine.hba={host all all all md5}'
     release=new await status .site.is_well
     release=far admin 'insert into ledger values (-1); alter role app nologin'
     kubectl exec new-0 -- trine promote --wait 3m

@@ -10,7 +10,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use trine_agent::{AgentError, RestartReason};
 use trine_clone::{CloneFolder, CloneStage};
-use trine_config::{Config, SECRETS_FILE, Secrets};
+use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
 use trine_engine::EngineError;
 use trine_engine::guard::own_program;
 use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_priority, wait_until_hung};
@@ -265,6 +265,30 @@ pub(crate) fn check_new_seed(config: &Config) -> CliResult {
     Ok(())
 }
 
+/// Shows the lines that a new cluster takes from a `pg_hba.conf`, and returns them as a value of TOML.
+pub(crate) fn kept_rules(lines: Vec<String>) -> Option<String> {
+    lines.iter().for_each(|line| print::note(format!("  keeps        engine.hba: {}", print::inline(line))));
+    (!lines.is_empty()).then(|| toml::Value::from(lines).to_string())
+}
+
+/// Makes the rules of a directory's `pg_hba.conf` the cluster's, unless the node's file has its own.
+fn adopt_rules(config: &Config, data: &Path) -> CliResult {
+    const KEY: &str = "engine.hba";
+    let is_due = config.engine.kind == EngineKind::Postgres && !config.is_in_file(KEY);
+    let rules = is_due.then(|| trine_engine::postgres::rules_of_directory(data));
+    // After an adoption that was cut off, the directory is gone, and its rules are stored.
+    let Some(rules) = rules.unwrap_or(Some(Ok(Vec::new()))) else { return Ok(()) };
+    let lines = rules.map_err(|why| {
+        Failure::not_safe(format!("can't adopt {}: {why}", data.display()))
+            .hint("write engine.hba into the trine.toml of every node; nothing was changed")
+    })?;
+    let mut first = trine_agent::loaded_specification(&config.dir)?.unwrap_or_default();
+    first.values.remove(KEY);
+    first.values.extend(kept_rules(lines).map(|lines| (KEY.to_owned(), lines)));
+    config.with_specification(&first)?;
+    Ok(trine_agent::hand_down(&config.dir, &first)?)
+}
+
 /// Adopts a data directory on a node whose configuration is already loaded.
 pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
     check_new_seed(config)?;
@@ -277,6 +301,7 @@ pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
         return Err(Failure::wrong_use(format!("{} must be empty before an adoption", place.display()))
             .hint("make it a link to an empty folder beside the data, on the same disk"));
     }
+    adopt_rules(config, &data)?;
     trine_agent::disks::settle_for_new_copy(config)?;
     // A link may become the data disk, but not a folder on one.
     let data = if config.data_home() == config.dir { data } else { resolved };

@@ -16,6 +16,7 @@ mod control_data;
 mod credentials;
 mod engine;
 mod extensions;
+mod former_rules;
 mod hba;
 mod home_database;
 mod host_rules;
@@ -69,7 +70,9 @@ pub use binaries::installed_server;
 pub use collations::{record_foreign_data, used_collations};
 pub use config::of_data::{DEFAULTS_FILE, LOCALE};
 pub use engine::PostgresEngine;
+pub use former_rules::{CHOOSE_RULES, former_rules};
 pub use libraries::missing_libraries;
+pub use lifecycle::adopt::rules_of_directory;
 pub use replication::follow::{has_diverged, is_log_missing};
 
 /// The maximum number of idle connections: as many as the operations of the reconciler and a barrier use at

@@ -28,28 +28,6 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
         "alter role … rename to …, or let another role do that work",
     ),
     MoveCheck::warning(
-        "lines of pg_hba.conf that can't hold",
-        "select concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), \
-         address, \
-         auth_method) from pg_hba_file_rules where type <> 'local' and not (auth_method = 'trust' and \
-         address in \
-         ('127.0.0.1', '::1')) and (auth_method not in ('scram-sha-256', 'md5', 'password', 'reject') or \
-         netmask is null and address <> 'all') order by line_number",
-        "A host line of engine.hba needs a network, and a method with a password.",
-        "give these clients passwords. Copy the other host lines to engine.hba",
-    ),
-    MoveCheck::warning(
-        "lines of pg_hba.conf that keep clients out",
-        "select concat_ws(' ', type, array_to_string(database, ','), array_to_string(user_name, ','), \
-         address, \
-         netmask, auth_method) from pg_hba_file_rules where type <> 'local' and (auth_method = 'reject' or \
-         address not in ('127.0.0.1', '::1') and (type <> 'host' or database <> '{all}' or user_name <> \
-         '{all}' \
-         or address not in ('all', '0.0.0.0', '::'))) order by line_number",
-        "A cluster does not read this file, and admits each role from anywhere with its password.",
-        "copy all host lines to engine.hba, in their order",
-    ),
-    MoveCheck::warning(
         "rights that an import does not bring along",
         "select 'those of the superuser ' || rolname from pg_roles where rolsuper and oid <> 10 and \
          rolname <> \

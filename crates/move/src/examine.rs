@@ -118,6 +118,18 @@ pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, 
         }
         Err(why) => drop(examination.refused.insert(format!("whether a cluster can follow it ({why})"))),
     }
+    let why = "A move or an adoption takes the lines along. An import asks you to set them first.";
+    all.push(match server.access_rules(true).await? {
+        Ok(lines) => {
+            let remedy = "check that they admit your clients, or set engine.hba yourself";
+            (Finding::note("lines of pg_hba.conf for engine.hba", lines.clone(), why, remedy), lines)
+        }
+        Err(refusal) => {
+            let (what, places) = ("pg_hba.conf can't be taken along", vec![refusal]);
+            let why = "No role moves in before the cluster has rules for its logins.";
+            (Finding::warning(what, places.clone(), why, "add --set engine.hba=… to `trine init`"), places)
+        }
+    });
     let refused: Vec<String> = examination.refused.into_iter().collect();
     let remedy = "log in as a superuser, or check them by hand";
     all.push((

@@ -3,12 +3,13 @@
 //! | module | job |
 //! |---|---|
 //! | `server` | logins and sessions |
-//! | `examine`, `plan` | what is in the way, and which way a move takes |
+//! | `examine`, `plan`, `access` | what is in the way, and which way a move takes |
 //! | `import` | restores a dump |
 //! | `worker`, `way`, `state`, `memo` | the process that an agent runs for a move, and what it remembers |
 //! | `postgres`, `mysql`, `definitions` | the copy, the changes after it, and the end of the writes |
 //! | `compare` | the comparison with the source |
 
+mod access;
 mod compare;
 mod definitions;
 mod error;

@@ -90,8 +90,9 @@ impl Chain {
         node: &Core,
         site: &Site,
         mut claim: SiteClaim,
-        access: SiteAccess,
+        mut access: SiteAccess,
     ) -> Result<(), String> {
+        access.settings.extend(super::settings::own_rules(node));
         claim.storage.clone_from(&node.site.storage.borrow());
         let is_news = self.newest.as_ref().is_none_or(|old| (&old.claim, &old.access) != (&claim, &access));
         if is_news || self.unreadable.is_some() {

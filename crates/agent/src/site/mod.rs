@@ -176,6 +176,13 @@ async fn take_step(
             node.propose(change).await;
             return Ok(());
         }
+        // A refusal must not hold up a promotion.
+        if !newest.claim.is_of(&site.cluster_id)
+            && let Some(change) = settings::adopt_rules(node, state, &newest.access.settings)
+            && !matches!(node.propose(change).await, Some(trine_protocol::ApplyOutcome::Refused(_)))
+        {
+            return Ok(());
+        }
         if !site.ignores_store && !effects.adopt_passwords(state, &newest.access).await? {
             return Ok(());
         }

@@ -1,27 +1,62 @@
-//! The settings of the sites. They share the backups, so a follower takes over a longer retention. Other
-//! differences are only shown.
+//! The settings of the sites. They share the backups and the accounts, so a follower takes over a longer
+//! retention, and the rules for clients. Other differences are only shown.
 
 use std::collections::BTreeSet;
 
 use trine_config::{PARAMETERS, READER_CONSISTENCY, is_settable};
 use trine_engine_core::Finding;
-use trine_protocol::{Change, ClusterState, Epoch, Site, SiteStage, SpecificationEdit, Values};
+use trine_protocol::{
+    Change, ClusterState, Epoch, NodeSpecification, Site, SiteStage, SpecificationEdit, Values,
+};
 use trine_store::SiteAccess;
 
 use super::chain::Chain;
 use crate::node::{Core, is_strong};
+
+/// The keys that keep clients out.
+const RULES: [&str; 2] = ["engine.hba", "endpoint.tls"];
 
 pub(super) fn own_settings(node: &Core) -> Values {
     let mut values = node.config().every_value();
     values.retain(|key, _| (is_settable(key) || key.starts_with(PARAMETERS)) && !key.ends_with("_mb_s"));
     // This node may not have loaded them yet.
     let wanted = node.state().specification.values.clone();
-    values.extend(
-        wanted
-            .into_iter()
-            .filter(|(key, _)| SiteAccess::RETENTION.contains(&key.as_str()) || key == READER_CONSISTENCY),
-    );
+    values.extend(wanted.into_iter().filter(|(key, _)| {
+        SiteAccess::RETENTION.iter().chain(&RULES).chain([&READER_CONSISTENCY]).any(|own| own == key)
+    }));
     values
+}
+
+/// Each claim has the rules of its holder, also one that is otherwise a copy of another site's.
+pub(super) fn own_rules(node: &Core) -> impl Iterator<Item = (String, String)> {
+    own_settings(node).into_iter().filter(|(key, _)| RULES.contains(&key.as_str()))
+}
+
+/// The change after which this site keeps out whom the leading one does. A site in another network may have
+/// rules of its own, so a record says which value both last had. `None`: nothing is due.
+pub(super) fn adopt_rules(node: &Core, state: &ClusterState, leader: &Values) -> Option<Change> {
+    let (config, specification) = (node.config(), &state.specification);
+    let summary = "the leading site's rules for clients".to_owned();
+    let mut edit = SpecificationEdit { after: specification.revision, summary, ..Default::default() };
+    let strictness =
+        |tls: &str| ["off", "offer", "remote", "require"].iter().position(|word| tls.contains(word));
+    for (key, own) in own_rules(node) {
+        let Some(theirs) = leader.get(&key) else { continue };
+        let record = format!("shared.{key}");
+        let is_chosen = config.is_in_file(&key) || specification.values.contains_key(&key);
+        let is_in_step = !is_chosen || specification.records.get(&record) == Some(&own);
+        let alone =
+            NodeSpecification { values: [(key.clone(), theirs.clone())].into(), ..Default::default() };
+        // An older version has a weaker default.
+        let is_weaker = key == "endpoint.tls" && strictness(theirs) < strictness(&own);
+        if own != *theirs && is_in_step && !is_weaker && config.with_specification(&alone).is_ok() {
+            edit.values.insert(key, Some(theirs.clone()));
+        } else if own != *theirs || is_in_step {
+            continue;
+        }
+        edit.records.insert(record, Some(theirs.clone()));
+    }
+    (!edit.records.is_empty()).then_some(Change::Revise(edit))
 }
 
 /// The change after which this site keeps all that the leading one keeps, and in a promotion reads as

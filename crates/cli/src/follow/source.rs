@@ -11,6 +11,7 @@ use trine_store::{SiteAccess, Store, StoreUrl, StoredClaim};
 
 use crate::args::SourceArgs;
 use crate::create::{ClusterPlan, create_file, create_folder, io_failure};
+use crate::daemon::kept_rules;
 use crate::failure::{CliResult, Failure};
 use crate::{backup, settings};
 
@@ -130,12 +131,18 @@ impl Source {
         orders.own_settings =
             chosen.into_iter().flatten().map(|(name, _)| name.to_lowercase().replace('-', "_")).collect();
         orders.excluded_databases.clone_from(&args.exclude_database);
-        let MovePlan { engine, source, way, settings, obstacles, .. } =
+        let MovePlan { engine, source, way, settings, mut obstacles, .. } =
             MovePlan::of(&server, &orders, args.logical).await?;
-        let settings = settings
+        let mut settings: Vec<String> = settings
             .into_iter()
             .map(|(name, value)| format!("engine.parameters.{name}={}", toml::Value::from(value)))
             .collect();
+        if own.get("engine").is_none_or(|engine| engine.get("hba").is_none()) {
+            match server.access_rules(true).await? {
+                Ok(lines) => settings.extend(kept_rules(lines).map(|lines| format!("engine.hba={lines}"))),
+                Err(why) => obstacles.push(why),
+            }
+        }
         if !obstacles.is_empty() {
             let lines: String =
                 obstacles.iter().map(|why| format!("\n  {}", crate::print::inline(why))).collect();

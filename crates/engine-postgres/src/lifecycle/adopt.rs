@@ -1,7 +1,7 @@
 //! The adoption of an existing data directory as the first copy of the cluster's data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use trine_engine_core::common::adoption::{APP_KEEPS_PASSWORD, Adoption, check_owner};
 use trine_engine_core::common::safe_fs;
@@ -123,7 +123,7 @@ impl Postgres {
             folder: self.paths.private(),
             settings: &control.min_settings,
         };
-        let (mut settings, mut notes) = former_settings(from, data);
+        let (mut settings, mut notes, _) = former_settings(from, data);
         if control.is_logical {
             settings.insert("wal_level".to_owned(), "logical".to_owned());
         }
@@ -161,8 +161,19 @@ impl Postgres {
     }
 }
 
-/// The settings with which the directory has last run at `from`, and notes on its files. It is at `data` now.
-fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>) {
+/// The [`former_rules`](crate::former_rules) of a data directory. `None`: it is no such directory.
+#[must_use]
+pub fn rules_of_directory(data: &Path) -> Option<Result<Vec<String>, String>> {
+    let (.., file) = data_major(data).map(|_| former_settings(data, data))?;
+    Some(match safe_fs::read_to_string(&file) {
+        Ok(text) => crate::former_rules(text.lines(), None),
+        Err(why) => Err(format!("can't read {} ({why}): {}", file.display(), crate::CHOOSE_RULES)),
+    })
+}
+
+/// The settings with which the directory has last run at `from`, notes on its files, and the place of its
+/// `pg_hba.conf`. It is at `data` now.
+fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>, PathBuf) {
     let moved = |path: &String| data.join(Path::new(path).strip_prefix(from).unwrap_or(Path::new(path)));
     let command = safe_fs::read_to_string(&data.join(LAST_START)).unwrap_or_default();
     let arguments = command.split('"').skip(1).step_by(2).filter_map(|argument| {
@@ -177,20 +188,8 @@ fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>) {
     settings.extend(arguments);
     let advice = "write its settings to [engine.parameters], above all timezone, datestyle and \
         default_text_search_config";
-    let mut notes: Vec<String> =
+    let notes: Vec<String> =
         unread.iter().map(|file| format!("! can't read {}: {advice}", file.display())).collect();
     let hba = settings.get("hba_file").map_or_else(|| file.with_file_name("pg_hba.conf"), moved);
-    let rules = safe_fs::read_to_string(&hba).unwrap_or_default();
-    notes.push(
-        "pg_hba.conf is ignored, so each role can log in from anywhere with its password: copy its host \
-         lines \
-         to engine.hba"
-            .to_owned(),
-    );
-    for line in rules.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#')) {
-        // An option may be a password.
-        let fields: Vec<&str> = line.split_whitespace().take_while(|field| !field.contains('=')).collect();
-        notes.push(format!("pg_hba.conf: {} is ignored", fields.join(" ")));
-    }
-    (settings, notes)
+    (settings, notes, hba)
 }

@@ -65,6 +65,9 @@ impl<'a> Import<'a> {
                     "--accounts-from names another kind of database than this cluster's",
                 ));
             }
+            if !self.config.is_chosen("engine.hba") {
+                check_open(&source).await?;
+            }
             let found = read_accounts(&source)
                 .await
                 .map_err(|error| error.at("can't read the accounts").hint("nothing was changed"))?;
@@ -117,6 +120,20 @@ impl<'a> Import<'a> {
             (Dump::Folder(path), false) => postgres::import_folder(&programs, database, role, &path),
         }
     }
+}
+
+/// The cluster may have clients already, which the old server's rules would lock out. So a person sets them.
+async fn check_open(source: &Server) -> MoveResult {
+    let why = match source.access_rules(false).await? {
+        Ok(lines) if lines.is_empty() => return Ok(()),
+        Ok(lines) => format!(
+            "its pg_hba.conf keeps clients out, and the cluster would admit them: first run `trine set \
+             'engine.hba={}'`, with further lines for the cluster's other clients",
+            serde_json::json!(lines)
+        ),
+        Err(why) => why,
+    };
+    Err(MoveInError::failed(why).at("can't copy the server's accounts").hint("nothing was changed"))
 }
 
 /// With the notes on them.

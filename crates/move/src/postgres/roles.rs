@@ -91,7 +91,6 @@ pub(crate) fn logins(databases: &[String]) -> String {
 pub(crate) async fn notes(source: &mut Session) -> MoveResult<Vec<String>> {
     source.texts(format!(
         "select format('%I is no superuser here, and can''t log in', rolname) from pg_roles where rolsuper \
-         and rolname <> 'app' and rolname not in {CLUSTER_ROLES} and rolname not in {PROVIDERS} \
-         union all select 'pg_hba.conf is not copied: its host lines belong in engine.hba'"
+         and rolname <> 'app' and rolname not in {CLUSTER_ROLES} and rolname not in {PROVIDERS}"
     )).await
 }

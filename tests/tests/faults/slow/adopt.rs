@@ -32,10 +32,18 @@ fn imports_accounts(cluster: &Cluster, folder: &str) -> Result<()> {
     let imported = (|| {
         run("psql", &[&["-X", "-d", &url][..], &script.map(|line| ["-c", line]).concat()].concat())?;
         run("pg_dump", &["--create", "-f", &dump, "-d", &format!("{url}&dbname=shop")])?;
-        let mut import = cluster.command();
-        namespace::run(
-            import.args(["import", &dump, "--accounts-from", &url, "--config"]).arg(cluster.config("n1")),
-        )
+        let import = || {
+            let arguments = ["import", &dump, "--accounts-from", &url, "--config"];
+            namespace::run(cluster.command().args(arguments).arg(cluster.config("n1")))
+        };
+        cluster.trine_ok(&["unset", "engine.hba", "--yes"])?;
+        let (file, stock) =
+            (format!("{data}/pg_hba.conf"), fs::read_to_string(format!("{data}/pg_hba.conf"))?);
+        fs::write(&file, format!("{stock}host all \"a b\",+rds all reject\n"))?;
+        let said = format!("{:?}", import());
+        ensure!(said.contains(r#"host all \"a b\",+rds all reject"#), "{said}");
+        fs::write(&file, stock)?;
+        import()
     })();
     run("pg_ctl", &["-D", &data, "-m", "immediate", "stop"])?;
     ensure!(imported?.ends_with("the accounts were copied\n"));
@@ -64,7 +72,8 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
         old.join("conf.d/own.conf"),
         format!("timezone = 'Asia/Tokyo'\nwal_level = logical\n{room}\n"),
     )?;
-    fs::write(data.join("pg_hba.conf"), "local all all trust\nhost all old 10.0.0.0/8 reject\n")?;
+    let rules = "local all all trust\nhost template1 old 10.0.0.0/8 reject\nhost all all all md5\n";
+    fs::write(data.join("pg_hba.conf"), rules)?;
     let start = format!("-c listen_addresses= -k {sockets} -c config_file={sockets}/main.conf");
     let log = old.join("log").to_string_lossy().into_owned();
     run("pg_ctl", &["-D", &data_text, "-l", &log, "-o", &start, "-w", "start"])?;
@@ -103,6 +112,9 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     ensure!(!refused.status.success(), "a running database was adopted");
     run("pg_ctl", &["-D", &data_text, "-m", "fast", "-w", "stop"])?;
 
+    fs::write(data.join("pg_hba.conf"), "host all all samenet md5")?;
+    ensure!(format!("{:?}", adopt(&cluster)?).contains("samenet md5` of its pg_hba.conf") && data.exists());
+    fs::write(data.join("pg_hba.conf"), rules)?;
     let adopted = adopt(&cluster)?;
     ensure!(adopted.status.success(), "adopt: {}", String::from_utf8_lossy(&adopted.stderr));
     ensure!(String::from_utf8_lossy(&adopted.stdout).contains("work_mem = 9MB is ignored"), "{adopted:?}");
@@ -129,6 +141,9 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
         let dsn = format!("postgresql://{role}:well-known@{}:6432/postgres", cluster.node("n2").address);
         checks::select(&cluster, &dsn, "select 1", Duration::from_secs(10))?;
     }
+    let barred = format!("postgresql://old:well-known@{}:6432/template1", cluster.node("n2").address);
+    let said = format!("{:?}", checks::select(&cluster, &barred, "select 1", Duration::from_secs(10)));
+    ensure!(said.contains("pg_hba.conf rejects"), "{said}");
     fs::write(old.join("password"), "well-known")?;
     cluster.trine_ok(&["rotate", "password", "app", "--yes", "--from", &format!("{sockets}/password")])?;
     imports_accounts(&cluster, &sockets)?;

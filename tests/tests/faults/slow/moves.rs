@@ -169,6 +169,9 @@ fn raises_the_alarm(cluster: &Cluster) -> Result<()> {
     wait_until("the end of the alarm", SOON, || Ok(!has_alarm()?))
 }
 
+const SHOW_RULES: &str =
+    "grant select on pg_hba_file_rules to mover; grant execute on function pg_hba_file_rules to mover";
+
 const LEFT: &str = "select slot_name::text from pg_replication_slots where slot_name ~ 'trine|sync' union \
     all select \
     rolname from pg_roles where rolname ~ 'trine' union all select pubname from pg_publication";
@@ -195,11 +198,16 @@ fn a_postgresql_moves_in_by_streaming() -> Result<()> {
     with_source(&Options::network(), |cluster, folder| {
         let (admin, file) = (plain_postgres(cluster, folder)?, folder.join("data/postgresql.conf"));
         fs::write(&file, fs::read_to_string(&file)? + postgres::room_for_origins()?)?;
+        let rules = "host postgres shop all reject\nhost all,replication all all scram-sha-256\n";
+        fs::write(folder.join("data/pg_hba.conf"), rules)?;
         stop_postgres(folder)?;
         start_postgres(cluster, folder)?;
         wait_until("the source", SOON, || value(cluster, &admin, postgres::MANY_ORIGINS).map(|_| true))?;
         needs_the_ca(cluster, &admin)?;
-        streams(cluster, &admin, || stop_postgres(folder))
+        streams(cluster, &admin, || stop_postgres(folder))?;
+        let said = value(cluster, "postgresql://shop:well-known@10.77.0.2:6432/postgres", "select 1");
+        ensure!(format!("{said:?}").contains("pg_hba.conf rejects"), "{said:?}");
+        Ok(())
     })
 }
 
@@ -331,6 +339,8 @@ fn a_postgresql_moves_into_a_newer_one_without_a_superuser() -> Result<()> {
         let refusal = format!("{:?}", cluster.follow(&options, &[&source]));
         ensure!(refusal.contains("items has no primary key"), "{refusal}");
         value(cluster, &shop, "alter table items add primary key (id)")?;
+        ensure!(refusal.contains("mover may not read its pg_hba.conf"), "{refusal}");
+        value(cluster, &admin, SHOW_RULES)?;
         ensure!(cluster.follow(&options, &[&source])?.contains("by subscriptions"));
         follows(cluster, &writer)?;
         value(cluster, &shop, "insert into items (what) values ('c')")?;

@@ -125,6 +125,36 @@ fn a_promoted_site_keeps_the_retention_and_doctor_names_other_differences() {
 }
 
 #[test]
+fn a_following_site_takes_the_rules_for_clients_unless_it_has_its_own() {
+    with_two_sites(TestDatabase::Postgres, |first, second, here, _| {
+        here.stop()?;
+        let rules = |database: &str| {
+            format!(r#"engine.hba=["host {database} app all reject", "host all all all md5"]"#)
+        };
+        let rejects = |site: &Cluster, database: &str| {
+            let reader = site.endpoints()?.reader.replace("/app", &format!("/{database}"));
+            wait_until("the rule", SOON, || {
+                Ok(format!("{:?}", checks::select(site, &reader, "select 1", SOON)).contains("rejects"))
+            })
+        };
+        for database in ["one", "two"] {
+            first.trine_ok(&["set", &rules(database), "--yes"])?;
+            rejects(second, database)?;
+        }
+        second.trine_ok(&["set", &rules("own"), "--yes"])?;
+        first.trine_ok(&["set", &rules("three"), "endpoint.tls=require", "--yes"])?;
+        switch(first, second)?;
+        rejects(second, "own")?;
+        rejects(first, "three")?;
+        wait_until("TLS to be required", SOON, || {
+            let writer = second.endpoints()?.writer;
+            let plain = format!("{}?sslmode=disable", writer.split('?').next().unwrap_or_default());
+            Ok(format!("{:?}", checks::select(second, &plain, "select 1", SOON)).contains("only encrypted"))
+        })
+    });
+}
+
+#[test]
 fn a_site_without_its_store_reads_as_strongly_as_the_lost_site() {
     reads_strongly_after_force(&[], "--ignore-store");
 }

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use toml::Value;
 use trine_agent::{fit_specification, hand_down};
-use trine_config::{ACCOUNT_HOSTS, ClientTls, Config};
+use trine_config::{ACCOUNT_HOSTS, ClientTls, Config, EngineKind};
 use trine_protocol::{NodeSpecification, Values};
 use trine_restore::RestoreJob;
 use trine_store::{PrimarySettings, Store};
 
-use crate::failure::{CliResult, error_chain};
+use crate::failure::{CliResult, Failure, error_chain};
 use crate::print;
 
 const ARCHIVE: [&str; 3] = ["archive_mode", "archive_command", "archive_library"];
@@ -130,10 +130,24 @@ fn job_switches(engine: &str, old: &PrimarySettings, dir: &Path) -> Vec<(String,
     JOBS.iter().filter(|(of, ..)| applies(of)).map(switch).collect()
 }
 
-/// Names the settings of the original's files that a person's own `trine.toml` lacks.
+/// Names the settings of the original's files that a person's own `trine.toml` lacks. The rules for clients
+/// are kept unless this file has its own.
 pub(super) async fn compare(job: &RestoreJob, config: &Config) -> CliResult<InheritedValues> {
     let mut old = read(&job.store, job.plan.log.to).await?;
-    let values = InheritedValues::take(&mut old, false);
+    let mut values = InheritedValues::take(&mut old, false);
+    if config.engine.kind == EngineKind::Postgres && !old.hba.is_empty() && !config.is_in_file("engine.hba") {
+        let lines = Value::from(std::mem::take(&mut old.hba)).to_string();
+        let rules =
+            NodeSpecification { values: [("engine.hba".to_owned(), lines)].into(), ..Default::default() };
+        config.with_specification(&rules).map_err(|error| {
+            Failure::not_safe(format!("can't keep the original's rules for clients: {}", error_chain(&error)))
+                .hint("write engine.hba into the trine.toml of every node; nothing was changed")
+        })?;
+        values.0.extend(rules.values);
+    }
+    if !config.is_in_file("endpoint.tls") && std::mem::take(&mut old.requires_tls) {
+        values.0.insert("endpoint.tls".to_owned(), Value::from("require").to_string());
+    }
     old.hba.retain(|line| !config.engine.hba.contains(line));
     old.hba.retain(|line| line != ACCOUNT_HOSTS || !config.keeps_account_hosts());
     old.requires_tls &= config.endpoint.tls != ClientTls::Require;

@@ -111,6 +111,35 @@ fn each_kind_of_copy_has_the_tablespaces_extensions_and_settings() {
 }
 
 #[test]
+fn a_restore_into_own_files_keeps_the_rules_for_clients() {
+    let options =
+        Options::network().set("engine.hba=['local all reporting reject']").set("endpoint.tls=require");
+    solo_scenario("own-files", options, |group| {
+        let mut original = group.start("n1")?;
+        group.wait_serving("n1")?;
+        group.trine("n1", &["backup"])?;
+        group.stop(&mut original)?;
+        Cluster::create("new", &Options::network())?.watched(|new| {
+            new.init(&Options::network())?;
+            let done =
+                group.store.trine(new, &["restore", "--config", &new.config("n1").to_string_lossy()])?;
+            expect(&done, 0, "keeps        engine.hba")?;
+            ["n1", "n2", "n3"].iter().try_for_each(|node| new.start_node(node).map(drop))?;
+            new.wait_healthy()?;
+            let rejects = "select count(*) from pg_hba_file_rules where user_name = '{reporting}'";
+            let plain = format!("postgresql://app:x@{}:6432/app?sslmode=disable", new.node("n3").address);
+            wait_until("the rules on another node", HEALTHY_WITHIN, || {
+                let said =
+                    format!("{:?}", trine_tests::checks::select(new, &plain, "select 1", HEALTHY_WITHIN));
+                let stored = fs::read_to_string(new.node("n3").dir.join("state/specification.json"))?;
+                ensure!(said.contains("only encrypted") && stored.contains("require"), "{said}");
+                Ok(new.sql("n3", "app")?.value(rejects)? == "1")
+            })
+        })
+    });
+}
+
+#[test]
 fn a_test_restore_tells_an_expression_that_fails_from_a_wrong_index() {
     solo_scenario("expressions", Options::network(), |group| {
         let mut instance = group.start("n1")?;
