@@ -8,7 +8,4 @@ use serde::{Deserialize, Serialize};
 pub struct Versions {
     /// The version of the database.
     pub database: Option<String>,
-    /// The versions of the system libraries that define the sort order of text. Indexes on text depend on
-    /// this order.
-    pub collations: Option<String>,
 }

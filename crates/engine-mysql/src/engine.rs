@@ -370,8 +370,7 @@ impl Engine for MysqlEngine {
             this.return_session(session);
             Some(version)
         });
-        // The collations are part of the database, so its version is enough.
-        Versions { database: database.await, collations: None }
+        Versions { database: database.await }
     }
 
     async fn measure(&self) -> Option<Measurements> {

@@ -95,7 +95,7 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "select current_database() || '.' || collname from pg_collation c where collversion <> \
          pg_collation_actual_version(c.oid) and exists (select from pg_depend where refobjid = c.oid) \
          order by 1",
-        "Indexes on such text may miss rows.",
+        "Indexes on such text may miss rows, so a cluster admits no client before it has checked them.",
         "reindex, then alter collation … refresh version",
     ),
     MoveCheck::warning(

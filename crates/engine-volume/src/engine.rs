@@ -381,7 +381,7 @@ impl Engine for VolumeEngine {
     async fn versions(&self) -> Versions {
         let database =
             self.run(|this| async move { trine_description::program_fingerprint(&this.config.spec).await });
-        Versions { database: database.await, collations: None }
+        Versions { database: database.await }
     }
 
     async fn measure(&self) -> Option<Measurements> {

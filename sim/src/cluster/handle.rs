@@ -151,7 +151,7 @@ impl DatabaseHandle {
     pub(super) fn versions(&self) -> Versions {
         let (old, new) = MAJOR_VERSIONS;
         let major = self.with(|w, i| if w.machine(i).db.is_upgraded() { new } else { old });
-        Versions { database: Some(format!("{major}.0")), collations: None }
+        Versions { database: Some(format!("{major}.0")) }
     }
 
     pub(super) fn set_credentials(&self, credentials: &Credentials) {

@@ -218,13 +218,12 @@ fn merge_findings(
 ) -> Findings {
     let mut all: Vec<ClusterFinding> = Vec::new();
     let mut examined = Vec::new();
-    let (mut versions, mut databases, mut collations) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut versions, mut databases) = (Vec::new(), Vec::new());
     for (name, result) in results {
         let (seen, problem) = match result {
             Ok(own) => {
                 versions.push((name.clone(), own.version));
                 databases.extend(own.versions.database.map(|version| (name.clone(), version)));
-                collations.extend(own.versions.collations.map(|version| (name.clone(), version)));
                 (own.found, own.problem)
             }
             Err(why) => (Vec::new(), Some(why)),
@@ -252,13 +251,6 @@ fn merge_findings(
     ];
     all.extend(version_difference("trine", &versions, UPGRADE));
     all.extend(version_difference("the database", &databases, UPGRADE));
-    let sorting = [
-        "They may sort text differently. An index on text that one node has written is then wrong on another \
-         node, and queries miss rows.",
-        "install the same release of the operating system on all nodes, then run `reindex database` on the \
-         primary.",
-    ];
-    all.extend(version_difference("the collation libraries", &collations, sorting));
     all.sort_by_key(|f| f.severity);
     Findings { findings: all, examined }
 }
@@ -504,10 +496,7 @@ mod tests {
     }
 
     fn own(version: &str, found: Vec<Finding>) -> Result<NodeFindings, String> {
-        let versions = Versions {
-            database: Some(format!("10.{version}")),
-            collations: Some(format!("libc 2.{version}")),
-        };
+        let versions = Versions { database: Some(format!("10.{version}")) };
         Ok(NodeFindings { version: version.into(), versions, found, problem: None })
     }
 
@@ -545,7 +534,6 @@ mod tests {
         let all = merge_findings(results, Some(&name(1)), false);
         assert_eq!(all.findings[0].places, ["n1: 1.0.0", "n2: 1.1.0"]);
         assert_eq!(all.findings[1].places, ["n1: 10.1.0.0", "n2: 10.1.1.0"]);
-        assert!(all.findings[2].why.contains("index"), "{:?}", all.findings[2]);
     }
 
     #[test]

@@ -44,13 +44,6 @@ const OLD_PREPARED: &str = "select format('%s (%s in %s)', gid, owner, database)
 const PENDING: &str = "select name from pg_settings where pending_restart \
     and (setting <> boot_val or name in (select name from pg_file_settings)) order by 1";
 
-/// The version of the server, and the versions of what text is sorted by: the locales of the C library, and
-/// ICU. Some locales, such as `C`, have no version.
-const VERSIONS: &str = "select current_setting('server_version'), nullif(concat_ws(', ', 'libc ' || \
-    min(version) filter (where collprovider = 'c'), 'ICU ' || min(version) filter (where \
-    collprovider = 'i')), '') from (select collprovider, pg_collation_actual_version(oid) as version from \
-    pg_collation where collprovider = 'c' or collname = 'und-x-icu') as collations";
-
 /// What the user's archive of the log lacks. A standby archives only with `archive_mode = always`.
 const ARCHIVE: &str = "select coalesce(last_failed_wal, ''), \
     coalesce(last_failed_time > coalesce(last_archived_time, '-infinity'), false), \
@@ -124,9 +117,12 @@ impl Postgres {
 
     pub(crate) async fn versions(&self) -> Result<Versions, EngineError> {
         let session = self.limited_session("postgres").await?;
-        let row =
-            session.client.query_one(VERSIONS, &[]).await.map_err(EngineError::sql("report its version"))?;
-        Ok(Versions { database: row.get(0), collations: row.get(1) })
+        let row = session
+            .client
+            .query_one("show server_version", &[])
+            .await
+            .map_err(EngineError::sql("report its version"))?;
+        Ok(Versions { database: row.get(0) })
     }
 
     /// Opens a new session, so that its time limits affect nothing else.
