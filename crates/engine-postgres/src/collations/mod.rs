@@ -139,9 +139,9 @@ impl Postgres {
             seen.not_ready = state.why_no_readers().filter(|_| seen.other_order.is_none());
         } else if !closed.is_empty() {
             let now = state.failure.as_deref().unwrap_or("wait: the agent's log shows the progress");
-            let closed = closed.join(", ");
+            // Each new text is an event, so it does not list the databases that are left.
             seen.alarm = Some(format!(
-                "no client can log in to {closed} until the indexes on text are in the order of this \
+                "no client can log in to a database until its indexes on text are in the order of this \
                  machine's collations; {now}"
             ));
         }
