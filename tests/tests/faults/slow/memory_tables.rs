@@ -247,6 +247,7 @@ fn events_keep_their_state(database: TestDatabase) {
         cluster.wait_new_primary(before.epoch)?;
         expect("a,later")?;
         wait_event(cluster, &["the event app.c stays disabled"], SOON)?;
+        cluster.start_node(&lost)?;
 
         let options = store.options(Options::network().with(database));
         let (_new, restored) = restore(&store, cluster, &time, &options)?;
