@@ -320,8 +320,7 @@ impl Config {
     #[must_use]
     pub fn keeps_account_hosts(&self) -> bool {
         const KEY: Setting<bool> = Setting::switch(ACCOUNT_HOSTS);
-        matches!(self.engine.kind, EngineKind::MariaDb | EngineKind::MySql)
-            && (self.get(KEY) || self.engine.hba.iter().any(|line| line == ACCOUNT_HOSTS))
+        matches!(self.engine.kind, EngineKind::MariaDb | EngineKind::MySql) && self.get(KEY)
     }
 }
 

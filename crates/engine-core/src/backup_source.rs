@@ -62,10 +62,6 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// [`EngineError::NotRunning`], or an error of the database.
     async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError>;
 
-    /// Why a restore of this database would fail although the store has everything. `None`: no reason is
-    /// known.
-    async fn restore_blocker(&self) -> Option<String>;
-
     /// When the database last wrote log that a restore can't replay, in milliseconds since the Unix epoch.
     /// The log after this time needs a base backup that begins after it. The time may be too late, never too
     /// early.

@@ -104,10 +104,6 @@ impl BackupSource for VolumeBackups {
         Ok(())
     }
 
-    async fn restore_blocker(&self) -> Option<String> {
-        None
-    }
-
     async fn last_replay_barrier(&self) -> Option<u64> {
         None
     }

@@ -68,7 +68,6 @@ pub(crate) enum StoreTask {
     Loss,
     Coordinator,
     Shipper,
-    Database,
     Backup,
     Damage,
     Clock,

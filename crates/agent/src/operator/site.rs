@@ -1,5 +1,7 @@
 //! Promotes and demotes the cluster for a person, and shows how it stands towards its source.
 
+use std::time::Duration;
+
 use trine_api::{ApiError, ErrorCode, NodeState, SiteAction, SiteRequest, SiteStatus, Status};
 use trine_platform::error_chain;
 use trine_protocol::{

@@ -120,13 +120,11 @@ pub(crate) async fn ship_rest(node: &Arc<Core>) {
 /// Waits until a new audit finds that the store can restore all that was shipped. After a gap or a loss, this
 /// takes a new base backup. Returns `false` if no backup can help.
 async fn wait_restorable(node: &Arc<Core>) -> bool {
-    let Some(source) = &node.store.source else { return false };
+    if node.store.source.is_none() {
+        return false;
+    }
     audit::forget(node).await;
     loop {
-        if let Some(why) = source.restore_blocker().await {
-            tracing::error!(%why, "the store can't restore this database");
-            return false;
-        }
         match audit::look(node).await {
             Ok(Some(audit)) if audit.backup.is_some() => return true,
             Ok(_) => {}

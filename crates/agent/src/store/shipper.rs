@@ -190,7 +190,6 @@ async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<
 
 /// Makes the database keep the log that the store lacks, and no more.
 pub(super) async fn keep_log(cx: &Context) {
-    let state = &cx.node.store;
     loop {
         let pause = match timeout(DATABASE_TIMEOUT, cx.source.keep_log(cx.node.stored_offset())).await {
             Ok(Ok(())) => KEEP_INTERVAL,
@@ -200,10 +199,6 @@ pub(super) async fn keep_log(cx: &Context) {
                 ANSWER_WITHIN
             }
         };
-        // All nodes have the same data, so one of them is enough to report this.
-        let is_primary = state.shipping.borrow().is_some();
-        let blocker = if is_primary { cx.source.restore_blocker().await } else { None };
-        state.set_problem(StoreTask::Database, blocker);
         sleep(pause).await;
     }
 }

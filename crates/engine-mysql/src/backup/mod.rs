@@ -253,10 +253,6 @@ impl BackupSource for MysqlBackups {
         kept
     }
 
-    async fn restore_blocker(&self) -> Option<String> {
-        None
-    }
-
     async fn last_replay_barrier(&self) -> Option<u64> {
         // A database that does not answer is asked again at the next call.
         let _ = timeout(COMMIT_TIMEOUT, self.watch_volatile_tables(false)).await;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
+use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use trine_engine_core::EngineError;
 
@@ -106,7 +107,7 @@ impl StoredCode {
         session.run(action, "set jit = off; set client_encoding = sql_ascii").await?;
         let rows = session.client.query_typed(&CODE.replace("SQL_BODY", body), &[]).await;
         let rows = rows.map_err(EngineError::sql(action))?;
-        let names = move || names_of(rows.iter().map(|row| (row.get(0), row.get(1), row.get(2))).collect());
+        let names = move || names_of(&rows);
         tokio::task::spawn_blocking(names).await.map_err(|_| EngineError::NotRunning)
     }
 
@@ -135,10 +136,12 @@ impl StoredCode {
 }
 
 /// Passes the effects on from code to its callers, until nothing changes.
-fn names_of(rows: Vec<(&[u8], Option<&[u8]>, bool)>) -> Names {
+fn names_of(rows: &[Row]) -> Names {
     let (mut names, mut has_changed) = (Names::default(), true);
     while std::mem::take(&mut has_changed) {
-        for (name, code, is_implicit) in &rows {
+        for row in rows {
+            let (name, code, is_implicit): (&[u8], Option<&[u8]>, bool) =
+                (row.get(0), row.get(1), row.get(2));
             let effects = code.map_or(SEQUENCE, |code| {
                 let mut search = Search::default();
                 search.read(code, &names, &mut BTreeSet::new());
@@ -146,7 +149,7 @@ fn names_of(rows: Vec<(&[u8], Option<&[u8]>, bool)>) -> Names {
                 found & RISKS | if found & BINDS_NAME != 0 { LOWERS } else { 0 }
             });
             // A trigger or a default runs only in a transaction that writes, and its commit covers numbers.
-            names.always |= if *is_implicit { effects & LOWERS } else { 0 };
+            names.always |= if is_implicit { effects & LOWERS } else { 0 };
             if effects & !names.of(hash(name)) != 0 {
                 *names.by_hash.entry(hash(name)).or_default() |= effects;
                 has_changed = true;

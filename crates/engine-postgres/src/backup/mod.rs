@@ -188,10 +188,6 @@ impl BackupSource for PostgresBackups {
         Ok(())
     }
 
-    async fn restore_blocker(&self) -> Option<String> {
-        None
-    }
-
     async fn last_replay_barrier(&self) -> Option<u64> {
         None
     }

@@ -118,10 +118,6 @@ impl BackupSource for DatabaseHandle {
         Ok(())
     }
 
-    async fn restore_blocker(&self) -> Option<String> {
-        None
-    }
-
     async fn last_replay_barrier(&self) -> Option<u64> {
         None
     }
