@@ -37,7 +37,7 @@ fn check(database: TestDatabase, plain: &str, remedy: &str, printed: &str) -> Re
         // With an operator's token, the drill's clients run in an agent.
         let token = cluster.trine_ok(&["token", "create", "drills", "--role", "operator"])?;
         let mut drill = cluster.command();
-        drill.args(["drill", "--yes", "--api", &cluster.node("n2").address, "--ca"]).arg(ca);
+        drill.args(["drill", "--primary", "--yes", "--api", &cluster.node("n2").address, "--ca"]).arg(ca);
         run(drill.env("TRINE_TOKEN", token.trim())).map(drop)
     })
 }
