@@ -472,6 +472,14 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(())
     }
 
+    /// Takes [`keep_unlogged`](Self::keep_unlogged) back, while the clients are still paused.
+    ///
+    /// # Errors
+    /// The error of the database.
+    async fn release_unlogged(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     /// Does work in advance that would make a clean stop slow, while clients are still served. This step is
     /// optional: nothing depends on it.
     ///

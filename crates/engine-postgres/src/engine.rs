@@ -550,6 +550,10 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.unlogged_obstacle().await }).await
     }
 
+    async fn release_unlogged(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.release_unlogged(&this.new_session().await?).await }).await
+    }
+
     async fn keep_unlogged(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.keep_unlogged().await }).await
     }

@@ -39,7 +39,7 @@ pub(super) const OPTIONS: &str = "-c statement_timeout=0 -c lock_timeout=0 \
     -c idle_in_transaction_session_timeout=0 \
     -c synchronous_commit=on -c default_transaction_read_only=off -c client_min_messages=warning \
     -c search_path=pg_catalog -c default_transaction_isolation=read\\ committed -c role=none \
-    -c row_security=off -c local_preload_libraries=";
+    -c standard_conforming_strings=on -c row_security=off -c local_preload_libraries=";
 
 /// The first version with `transaction_timeout`. An older one refuses a connection with this option.
 pub(super) const TRANSACTION_TIMEOUT_SINCE: u32 = 17;

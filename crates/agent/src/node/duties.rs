@@ -90,6 +90,7 @@ duty! {
     fn is_stop_slow() -> bool;
     async fn stalled(limit: std::time::Duration);
     async fn keep_unlogged() -> Result<(), EngineError>;
+    async fn release_unlogged() -> Result<(), EngineError>;
     async fn prepare_stop() -> Result<(), EngineError>;
     async fn stop() -> Result<(), EngineError>;
     async fn hand_over() -> Result<(), EngineError>;

@@ -196,12 +196,13 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
         ready.and(reached)?;
         let state = node.state();
         if state.switchover_spares_work() && !state.is_slow(node.me()) {
-            keep_unlogged(node).await.map_err(|why| format!("the switchover was given up: {why}"))?;
+            keep_unlogged(node).await.map_err(|e| format!("the switchover was given up: {}", e.chain()))?;
         }
         wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await
     };
     if let Err(why) = ready.await {
         // Nothing has been stopped yet: the held transactions continue on this node.
+        let _ = timeout(STOP_TIMEOUT, node.fencing.release_unlogged()).await;
         if let Some((number, OperatorRequest::Switchover { .. })) = node.state().request {
             let _ = node.propose(Change::EndRequest { number, outcome: Err(why) }).await;
         }
@@ -217,14 +218,19 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
 /// Ends the database for a successor, releases the lease, and reports that the epoch is over. Can be started
 /// again if an earlier run was dropped.
 pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
-    let may_checkpoint = !node.state().hands_over_without_checkpoint();
-    if may_checkpoint && node.inspection.borrow().standbys.is_empty() {
-        return step_down_cleanly(node, epoch).await;
-    }
-    keep_or_report_unlogged(node, epoch).await;
-    if may_checkpoint && !node.fencing.is_stop_slow() {
-        return end_epoch(node, epoch, sleep(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
+    if !node.state().hands_over_without_checkpoint() {
+        if node.inspection.borrow().standbys.is_empty() {
+            return step_down_cleanly(node, epoch).await;
+        }
+        if !node.fencing.is_stop_slow() {
+            return end_epoch(
+                node,
+                epoch,
+                async { sleep(STOP_TIMEOUT).await },
+                node.planned_stop(node.fencing.hand_over()),
+            )
             .await;
+        }
     }
     tracing::info!(%epoch, "handing over without a checkpoint: clients would wait long for it");
     let send_last_log = async {
@@ -233,31 +239,21 @@ pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
         let _ = wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await;
         Ok(())
     };
-    end_epoch(node, epoch, sleep(LAST_LOG_TIMEOUT), send_last_log).await;
+    end_epoch(node, epoch, async { sleep(LAST_LOG_TIMEOUT).await }, send_last_log).await;
 }
 
 /// Like [`step_down`], with a clean stop however long it takes.
 pub(super) async fn step_down_cleanly(node: &Arc<Node>, epoch: Epoch) {
-    keep_or_report_unlogged(node, epoch).await;
     end_epoch(node, epoch, node.fencing.stalled(STOP_TIMEOUT), node.planned_stop(node.fencing.hand_over()))
         .await;
 }
 
-async fn keep_unlogged(node: &Node) -> Result<(), String> {
+async fn keep_unlogged(node: &Node) -> Result<(), EngineError> {
     let kept = timeout(node.clock.patient(STOP_TIMEOUT), node.fencing.keep_unlogged()).await;
-    kept.unwrap_or(Err(EngineError::Timeout("keep the rows of its unlogged tables"))).map_err(|e| e.chain())
+    kept.unwrap_or(Err(EngineError::Timeout("keep the rows of its unlogged tables")))
 }
 
-/// For a stop that can't be refused any more.
-async fn keep_or_report_unlogged(node: &Arc<Node>, epoch: Epoch) {
-    if node.reconciler.borrow().stepped_down != Some(epoch)
-        && let Err(why) = keep_unlogged(node).await
-    {
-        tracing::warn!(why, "the next primary may lack the rows of unlogged tables");
-        node.spawn_record_event(EventKind::Notification, format!("{}: {why}", node.me()), Evidence::new());
-    }
-}
-
+/// `patience` begins with `stop`.
 async fn end_epoch(
     node: &Arc<Node>,
     epoch: Epoch,
@@ -269,6 +265,11 @@ async fn end_epoch(
         r.stepped_down = Some(epoch);
         r.leading = None;
     });
+    // The stop can't be refused any more. After other errors, an earlier run has begun it.
+    if let Err(error @ (EngineError::Config(_) | EngineError::Timeout(_))) = keep_unlogged(node).await {
+        tracing::warn!(error = error.chain(), "the next primary may lack the rows of unlogged tables");
+        node.spawn_record_event(EventKind::Notification, format!("{}: {error}", node.me()), Evidence::new());
+    }
     let started = Instant::now();
     stop_or_kill(node, patience, stop).await;
     // The node does not serve any more, so no later run comes back here.

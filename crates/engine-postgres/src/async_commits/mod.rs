@@ -53,6 +53,8 @@ struct Commits {
     /// `ended` at the beginning of the last successful round, and this moment.
     settled: AtomicU64,
     settled_at: Mutex<Option<Instant>>,
+    /// The next transaction ID when this primary opened without a standby.
+    read_only_since: Mutex<Option<i32>>,
 }
 
 impl Commits {
@@ -91,10 +93,19 @@ impl WaitWitness for Rounds {
         let Self(commits) = self;
         let (ended, began) = (commits.ended.load(SeqCst), Instant::now());
         let (epoch, postmaster) = (commits.epoch, commits.postmaster);
+        let read_only_since = *lock(&commits.read_only_since);
         let replicate = commits.spawn(|engine| async move {
-            // A last survivor is open for reads, and has no standby to wait for.
-            if engine.live().read_only || engine.is_replicated(postmaster).await? {
+            if engine.is_replicated(postmaster).await? {
                 return Ok(());
+            }
+            // A last survivor has no standby to wait for. It answers for as long as nobody has written.
+            if engine.live().read_only {
+                let session = engine.session().await?;
+                let next = next_transaction(&session).await?;
+                engine.return_session(session);
+                if read_only_since == Some(next) {
+                    return Ok(());
+                }
             }
             engine.pass_barrier(epoch).await
         });
@@ -166,6 +177,7 @@ impl Postgres {
             ended: u64::from(has_served).into(),
             settled: 0.into(),
             settled_at: Mutex::default(),
+            read_only_since: Mutex::default(),
         });
         if has_served {
             let rows = session.client.query(LEFT_BEHIND, &[]).await;
@@ -176,6 +188,15 @@ impl Postgres {
         let gate = AnswerGate::new(Rounds(Arc::clone(&commits)));
         *lock(&self.commit_watch) =
             Some(Arc::new(CommitWatch { commits, gate, databases: Mutex::default() }));
+        Ok(())
+    }
+
+    /// Called before a last survivor opens for reads.
+    pub(crate) async fn note_read_only(&self, session: &PgSession) -> Result<(), EngineError> {
+        if let Some(watch) = self.commit_watch(self.database_pid()?).filter(|_| self.live().read_only) {
+            let next = next_transaction(session).await?;
+            *lock(&watch.commits.read_only_since) = Some(next);
+        }
         Ok(())
     }
 
@@ -191,6 +212,11 @@ impl Postgres {
             None => stream,
         }
     }
+}
+
+async fn next_transaction(session: &PgSession) -> Result<i32, EngineError> {
+    let row = session.client.query_typed_one("select age('3'::xid)", &[]).await;
+    Ok(row.map_err(EngineError::sql("report its next transaction ID"))?.get(0))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -165,9 +165,10 @@ impl Connection {
         }
         // The answer is for a transaction that may have had another level.
         self.level = before;
+        let at_login = if self.uncommitted == 0 { level } else { Level::Unknown };
         let waits = self.must_wait();
         self.level = if self.backend.is_some() { level } else { Level::Unknown };
-        self.login_level.get_or_insert(level);
+        self.login_level.get_or_insert(at_login);
         if waits { self.wait().await } else { Ok(self) }
     }
 

@@ -53,7 +53,7 @@ const fn mix(hash: u64, byte: u8) -> u64 {
 }
 
 const fn is_word_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || byte == b'_'
+    byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii()
 }
 
 /// The hash of the last word in `name`.
@@ -74,7 +74,7 @@ macro_rules! keywords {
 
 keywords!(SYNCHRONOUS_COMMIT SHOW CURRENT_SETTING SET_CONFIG PG_SETTINGS SET LOCAL SESSION FORMAT RESET);
 keywords!(DISCARD NEXTVAL PG_SEQUENCES PG_SEQUENCE_LAST_VALUE PG_GET_SEQUENCE_DATA FROM TABLE INSERT UPDATE);
-keywords!(PREPARE DECLARE EXECUTE FETCH CREATE ALTER FUNCTION PROCEDURE VIEW RULE EXTENSION);
+keywords!(PREPARE DECLARE EXECUTE FETCH CREATE ALTER FUNCTION PROCEDURE VIEW RULE EXTENSION RETURNING);
 
 /// The search through one text.
 #[derive(Debug, Default)]
@@ -83,8 +83,10 @@ pub(super) struct Search {
     word: Option<u64>,
     /// The words before the present one, the latest first.
     before: [u64; 3],
-    /// The first word of the statement.
+    /// The first word of the statement. 0: it begins otherwise, as with a comment.
     verb: Option<u64>,
+    /// [`COUNTS`] of an `INSERT`, and [`DEFINES`] after `CREATE` or `ALTER`. Later words make them count.
+    pending: Effects,
     /// What has followed `set_config`, with `w` for a word and without repetitions.
     shape: Option<Vec<u8>>,
 }
@@ -102,7 +104,6 @@ impl Search {
             }
             match (byte, self.before) {
                 (b'(', [name, ..]) if calls.len() < MAX_CALLS => drop(calls.insert(name)),
-                (b';', _) => self.verb = None,
                 (b'\'' | b'%', [SET, EXECUTE | FORMAT, _] | [LOCAL | SESSION, SET, EXECUTE | FORMAT]) => {
                     self.found |= LOWERS;
                 }
@@ -110,6 +111,7 @@ impl Search {
             }
             if !byte.is_ascii_whitespace() && byte != b'"' {
                 self.on_token(byte);
+                self.verb = self.verb.or(Some(0)).filter(|_| byte != b';');
             }
         }
     }
@@ -131,15 +133,20 @@ impl Search {
             PG_SEQUENCES | PG_SEQUENCE_LAST_VALUE | PG_GET_SEQUENCE_DATA => COUNTS | LOOKS,
             PREPARE | DECLARE => PREPARES,
             EXECUTE | FETCH => EXECUTES,
-            FUNCTION | PROCEDURE | VIEW | RULE if matches!(verb, CREATE | ALTER) => DEFINES,
+            FUNCTION | PROCEDURE | VIEW | RULE => self.pending & DEFINES,
             EXTENSION if matches!(last, CREATE | ALTER) => INSTALLS,
             _ => 0,
         } | names.of(word);
         if found & SEQUENCE != 0 && [last, second].iter().any(|word| matches!(*word, FROM | TABLE)) {
             found |= COUNTS | LOOKS;
         }
-        // The commit of an inserted row waits, also for the number in it.
-        self.found |= found & !SEQUENCE & !if verb == INSERT { COUNTS } else { 0 };
+        // An `INSERT` shows its numbers only by `RETURNING`.
+        let hidden = if verb == INSERT { found & COUNTS } else { 0 };
+        self.pending |= hidden | if matches!(word, CREATE | ALTER) { DEFINES } else { 0 };
+        self.found |= found & !SEQUENCE & !hidden;
+        if verb == INSERT && word == RETURNING {
+            (self.found, self.verb) = (self.found | self.pending & COUNTS, Some(0));
+        }
         if word == SET_CONFIG {
             self.shape = Some(Vec::new());
         }
@@ -182,10 +189,12 @@ mod tests {
             ("update pg_catalog.pg_settings set setting = 'off' where name ~ 'nous_c'", LOWERS),
             ("insert into t values (nextval('s'))", 0),
             ("insert into t values (1); select nextval ('s')", COUNTS),
+            ("insert into t values (nextval('s')) returning id", COUNTS),
+            ("-- insert an order\nselect nextval('s')", COUNTS),
             ("select \"next id\"()", COUNTS),
             ("select * from public.s", COUNTS | LOOKS),
             ("select s.a, last_value(s.b) over () from t as s", 0),
-            ("create or replace view v as select nextval('s')", COUNTS | DEFINES),
+            ("/* new */ create or replace view v as select nextval('s')", COUNTS | DEFINES),
             ("discard all", RESETS),
         ] {
             for cut in 0..text.len() {

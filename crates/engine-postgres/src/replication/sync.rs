@@ -52,6 +52,7 @@ impl Postgres {
             }
         }
         self.apply_sync(&session, setting).await?;
+        self.note_read_only(&session).await?;
         self.return_session(session);
         Ok(())
     }

@@ -5,8 +5,12 @@
 //! beside clients would show an empty table to older snapshots.
 
 use std::collections::BTreeSet;
+use std::mem::{replace, take};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
+use tokio::time::{Instant, timeout_at};
+use tokio_postgres::Error;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, Finding};
 
@@ -15,6 +19,8 @@ use crate::session::{PgSession, literal};
 
 /// Clients wait for both rewrites, so there is a limit for all tables with their indexes.
 const MAX_MIB: i64 = 64;
+/// Well below the time limit of a promotion.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 const ACTION: &str = "keep the rows of its unlogged tables";
 
 /// The unlogged tables and sequences that no pattern names, if they have content or a table refers to them.
@@ -30,11 +36,20 @@ const UNLOGGED: &str = "with files as (select oid, coalesce((pg_stat_file(pg_rel
 
 /// The next primary finds the tables in a setting of the agent's role, which needs no login to each database.
 /// A dump has this setting too, so each table is there with its OID and its name.
-const KEPT: &str = "select datname::text from pg_db_role_setting join pg_database d on d.oid = setdatabase \
+const KEPT: &str = "select datname::text, \
+    format('alter role trine in database %I reset trine.unlogged', datname) \
+    from pg_db_role_setting join pg_database d on d.oid = setdatabase \
     where setrole = to_regrole('trine') and datallowconn \
     and exists (select from unnest(setconfig) line where line like 'trine.unlogged=%')";
 const LISTED: &str =
     "oid || ' ' || relname = any (nullif(current_setting('trine.unlogged', true), '')::text[])";
+
+/// The listed tables, and the statements for the logged sequences that would become unlogged with them.
+const RELEASE: &str = "select array(select oid::regclass::text from pg_class where LISTED), \
+    (select coalesce(string_agg(format('alter sequence %s set logged', oid::regclass), '; '), '') \
+    from pg_class where relkind = 'S' and not (LISTED) \
+    and current_setting('server_version_num')::int >= 150000 and oid in (select objid from pg_depend \
+    where classid = 'pg_class'::regclass and refobjid in (select oid from pg_class where LISTED)))";
 
 /// The agent's changes wait for no standby: the stop sends them, or the barrier follows them.
 const BEGIN: &str = "begin; set local synchronous_commit = local; set local lock_timeout = '2s'; \
@@ -114,70 +129,74 @@ impl Postgres {
         if are_oversized(&all) {
             return Err(EngineError::Config(describe(&all, &format!("have more than {MAX_MIB} MiB"))));
         }
+        let note = format!(
+            "select format('alter role trine in database %I set trine.unlogged = %L', current_database(), \
+             array_agg(oid || ' ' || relname)) from pg_class where {LISTED} or oid::regclass::text = any ($1)"
+        );
+        let mut kept = Ok(());
         for one in &all {
-            let tables: Vec<String> = one.tables.iter().map(|table| literal(table)).collect();
-            let note = format!(
-                "select format('alter role trine in database %I set trine.unlogged = %L', \
-                 current_database(), array_agg(oid || ' ' || relname)) from pg_class \
-                 where {LISTED} or oid::regclass::text in ({})",
-                tables.join(", ")
-            );
-            if let Err(error) = convert(&one.session, one.tables.clone(), "logged", &note).await {
-                let why = format!("can't be made logged ({})", error.chain());
-                return Err(EngineError::Config(describe(std::slice::from_ref(one), &why)));
-            }
+            let keep = async {
+                let note = one.session.client.query_one(&note, &[&one.tables]).await?;
+                convert(&one.session, one.tables.clone(), "logged", note.get(0)).await
+            };
+            kept = kept.and(keep.await.map_err(|error| {
+                let why = format!("can't all be made logged ({})", EngineError::sql(ACTION)(error).chain());
+                EngineError::Config(describe(std::slice::from_ref(one), &why))
+            }));
         }
-        Ok(())
+        kept
     }
 
-    /// On a new primary. A table that can't be changed stays logged, until the next promotion tries again.
-    pub(super) async fn release_unlogged(&self, session: &PgSession) -> Result<(), EngineError> {
-        let listed = format!("select oid::regclass::text from pg_class where {LISTED}");
-        let note =
-            "select format('alter role trine in database %I reset trine.unlogged', current_database())";
+    /// On a primary without clients. A table that can't be changed in time stays logged for good, so that it
+    /// delays no later promotion.
+    pub(crate) async fn release_unlogged(&self, session: &PgSession) -> Result<(), EngineError> {
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         for row in session.client.query_typed(KEPT, &[]).await.map_err(EngineError::sql(ACTION))? {
+            let (database, forget): (&str, &str) = (row.get(0), row.get(1));
             let release = async {
-                let session = self.new_session_in(row.get(0)).await?;
-                let rows = session.client.query(&listed, &[]).await.map_err(EngineError::sql(ACTION))?;
-                convert(&session, rows.iter().map(|row| row.get(0)).collect(), "unlogged", note).await
+                let inside = self.new_session_in(database).await?;
+                let release = async {
+                    let limit = deadline.saturating_duration_since(Instant::now()).as_millis() + 1;
+                    inside.client.batch_execute(&format!("set statement_timeout = {limit}")).await?;
+                    let row = inside.client.query_one(&RELEASE.replace("LISTED", LISTED), &[]).await?;
+                    convert(&inside, row.get(0), "unlogged", row.get(1)).await
+                };
+                release.await.map_err(EngineError::sql(ACTION))
             };
-            if let Err(error) = release.await {
-                let database: &str = row.get(0);
-                self.notice(format!("unlogged tables of {database} stay logged: {}", error.chain()));
+            if let Err(error) =
+                timeout_at(deadline, release).await.unwrap_or(Err(EngineError::Timeout(ACTION)))
+            {
+                self.notice(format!("unlogged tables of {database} are logged now: {}", error.chain()));
             }
+            session.run(ACTION, &format!("{BEGIN}; {forget}; commit")).await?;
         }
         Ok(())
     }
 }
 
-/// Changes all tables in one transaction, together with the statement that the query `note` returns.
-async fn convert(
-    session: &PgSession,
-    mut left: Vec<String>,
-    to: &str,
-    note: &str,
-) -> Result<(), EngineError> {
-    session.run(ACTION, BEGIN).await?;
+/// Changes as many tables as it can in one transaction, which ends with the statements `last`.
+async fn convert(session: &PgSession, mut left: Vec<String>, to: &str, last: &str) -> Result<(), Error> {
+    session.client.batch_execute(BEGIN).await?;
     // Foreign keys demand an order, so a table that is refused gets its turn again after the others.
-    while !left.is_empty() {
-        let (count, mut error) = (left.len(), None);
-        for table in std::mem::take(&mut left) {
-            let change = format!("savepoint s; alter table {table} set {to}; release s");
-            match session.client.batch_execute(&change).await {
-                Err(e) if e.code() == Some(&tokio_postgres::error::SqlState::INVALID_TABLE_DEFINITION) => {
-                    session.run(ACTION, "rollback to s").await?;
-                    left.push(table);
-                    error = Some(e);
-                }
-                done => done.map_err(EngineError::sql(ACTION))?,
+    let (mut outcome, mut count) = (Ok(()), 0);
+    while replace(&mut count, left.len()) != count {
+        outcome = Ok(());
+        for table in take(&mut left) {
+            // The expression of an index runs with the rights of the table's owner, and may need its schema.
+            let change = format!(
+                "savepoint s; select set_config('search_path', 'pg_catalog, ' || relnamespace::regnamespace \
+                 || ', public', true) from pg_class where oid = {}::regclass; alter table {table} set {to}; \
+                 set local search_path = pg_catalog; release s",
+                literal(&table)
+            );
+            if let Err(error) = session.client.batch_execute(&change).await {
+                session.client.batch_execute("rollback to s").await?;
+                left.push(table);
+                outcome = Err(error);
             }
         }
-        if let Some(error) = error.filter(|_| left.len() == count) {
-            return Err(EngineError::sql(ACTION)(error));
-        }
     }
-    let row = session.client.query_one(note, &[]).await.map_err(EngineError::sql(ACTION))?;
-    session.run(ACTION, &format!("{}; commit", row.get::<_, &str>(0))).await
+    session.client.batch_execute(&format!("{last}; commit")).await.and(outcome)
 }
 
 fn are_oversized(all: &[UnloggedTables]) -> bool {

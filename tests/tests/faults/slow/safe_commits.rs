@@ -137,7 +137,7 @@ fn no_number_of_a_sequence_is_taken_back() {
              create function ticket() returns bigint language sql as $$ select nextval('s') $$",
         )?;
         let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
-        for (at, request) in ["select nextval('s')", "select ticket()"].into_iter().enumerate() {
+        for (at, request) in ["select nextval('s')::text", "select ticket()"].into_iter().enumerate() {
             // Only the first call after a checkpoint writes WAL, and nothing waits for a rollback.
             superuser.rows("checkpoint")?;
             let number = is_held(s, || {

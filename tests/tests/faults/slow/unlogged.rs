@@ -11,7 +11,7 @@ use super::sessions::{in_turn, switch_over};
 /// The rows, the next number, and how many relations are unlogged.
 const STATE: &str = "select concat_ws(' ', (select count(*) from cache join uses using (id)), \
     (select last_value from cache_id_seq), \
-    (select count(*) from pg_class where relpersistence = 'u' and relkind = 'r'))";
+    (select count(*) from pg_class where relpersistence = 'u' and relkind <> 'i' and relkind <> 't'))";
 
 #[test]
 fn planned_work_keeps_unlogged_rows_or_is_refused() {
@@ -20,11 +20,14 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         let mut session = Session::open(cluster, last, WRITER)?;
         session.run(
             "create unlogged table cache (id serial primary key); create unlogged table empty (); \
+             create unlogged table \"odd\\'\" (id serial); insert into \"odd\\'\" default values; \
+             alter sequence \"odd\\'_id_seq\" set logged; \
+             alter database app set standard_conforming_strings = off; \
              create unlogged table uses (id int references cache); \
              insert into cache select from generate_series(1, 1000); insert into uses table cache",
         )?;
         let before = session.run(STATE)?;
-        ensure!(before == "1000 1000 3", "{before}");
+        ensure!(before == "1000 1000 5", "{before}");
         cluster.trine_ok(&["set", "engine.parameters.max_connections=90", "--yes"])?;
         ensure!(session.run(STATE)? == before, "after a change of settings");
 
@@ -47,7 +50,7 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         cluster.trine_ok(&["set", "engine.disposable_tables=[\"app.*.large\"]", "--yes"])?;
         switch_over(cluster)?;
         ensure!(session.run("select count(*) from large")? == "0");
-        ensure!(session.run(STATE)? == "1000 1000 4", "beside a disposable table");
+        ensure!(session.run(STATE)? == "1000 1000 6", "beside a disposable table");
         Ok(())
     });
 }
