@@ -190,6 +190,9 @@ fn former_settings(from: &Path, data: &Path) -> (Settings, Vec<String>, PathBuf)
         default_text_search_config";
     let notes: Vec<String> =
         unread.iter().map(|file| format!("! can't read {}: {advice}", file.display())).collect();
-    let hba = settings.get("hba_file").map_or_else(|| file.with_file_name("pg_hba.conf"), moved);
+    // PostgreSQL looks in the folder after -D, even if `config_file` is elsewhere.
+    let folder = command.split('"').skip_while(|part| *part != "-D").nth(2).map(|at| moved(&at.to_owned()));
+    let usual = folder.map(|at| at.join("pg_hba.conf")).filter(|file| file.exists());
+    let hba = settings.get("hba_file").map(moved).or(usual).unwrap_or_else(|| data.join("pg_hba.conf"));
     (settings, notes, hba)
 }

@@ -113,7 +113,8 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     run("pg_ctl", &["-D", &data_text, "-m", "fast", "-w", "stop"])?;
 
     fs::write(data.join("pg_hba.conf"), "host all all samenet md5")?;
-    ensure!(format!("{:?}", adopt(&cluster)?).contains("samenet md5` of its pg_hba.conf") && data.exists());
+    let said = format!("{:?}", adopt(&cluster)?);
+    ensure!(said.contains("samenet md5` of its pg_hba.conf") && data.exists(), "{said}");
     fs::write(data.join("pg_hba.conf"), rules)?;
     let adopted = adopt(&cluster)?;
     ensure!(adopted.status.success(), "adopt: {}", String::from_utf8_lossy(&adopted.stderr));

@@ -171,8 +171,7 @@ fn a_replica_has_the_parameters_in_the_files_of_the_nodes() -> Result<()> {
     let store = TestStore::create("replica-zone")?;
     let options = (store.options(Options::local()))
         .set("engine.parameters.timezone=Asia/Tokyo")
-        .set("engine.parameters.effective_cache_size=77MB")
-        .set("engine.parameters.archive_cleanup_command=true");
+        .set("engine.parameters.effective_cache_size=77MB");
     let cluster = Cluster::up("replica-zone", &options)?;
     let mut replica = TestReplica::new(&cluster, &store, &[])?;
     replica.start()?;

@@ -132,7 +132,7 @@ fn a_following_site_takes_the_rules_for_clients_unless_it_has_its_own() {
             format!(r#"engine.hba=["host {database} app all reject", "host all all all md5"]"#)
         };
         let rejects = |site: &Cluster, database: &str| {
-            let reader = site.endpoints()?.reader.replace("/app", &format!("/{database}"));
+            let reader = site.endpoints()?.reader.replace("6433/app", &format!("6433/{database}"));
             wait_until("the rule", SOON, || {
                 Ok(format!("{:?}", checks::select(site, &reader, "select 1", SOON)).contains("rejects"))
             })
