@@ -356,10 +356,11 @@ async fn undo_replacement(
     site: &Site,
     request: &SiteRequest,
 ) -> Result<String, ApiError> {
-    let (Chain { store, .. }, _) = newest_claim(node, site).await?;
-    let next = |newest: Option<&SiteClaim>| newest.filter(|c| c.is_restore).map(|c| site.take_over(state, c));
-    if !request.dry_run {
-        store.claim_cluster(next).await.map_err(|error| ApiError::failed(error_chain(&error)))?;
+    // Only in its own series: an earlier incarnation would take the claim for its own, too.
+    let (chain, newest) = newest_claim(node, site).await?;
+    if newest.claim.is_restore && !request.dry_run {
+        let claim = site.take_over(state, &newest.claim);
+        chain.add(node, site, claim, newest.access).await.map_err(ApiError::failed)?;
     }
     Ok("this cluster takes writes again. It lacks the commits of the restored cluster, and does not stop it"
         .to_owned())

@@ -183,6 +183,7 @@ async fn open(cx: &Context, series: &str, keys: Keyring) -> Result<(Store, Bucke
     let (store, features) =
         Store::open_or_create(bucket, new, keys, cx.started_with.allow_unconditional).await?;
     if !was_used {
+        super::namesakes::carry_claim(&cx.node, &store).await?;
         let write = move || {
             let written = fs::write(&record, used).and_then(|()| fs::File::open(&record)?.sync_all());
             written.map_err(|source| StoreError::Write { path: record, source })

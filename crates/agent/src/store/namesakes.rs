@@ -84,6 +84,26 @@ async fn look_at_claims(
     Ok(())
 }
 
+/// A forced failover without the store begins a series that no restore has known. This one gets the claim of
+/// the series before it.
+pub(super) async fn carry_claim(node: &Core, store: &Store) -> Result<(), StoreError> {
+    if node.state().generation == 0 || node.site().is_some() {
+        return Ok(());
+    }
+    let (config, own, all) = (node.config(), store.descriptor(), store.all_series().await?);
+    let before = all.iter().rfind(|other| {
+        other.created_ms < own.created_ms && config.incarnation_of(&other.series) == Some(config.incarnation)
+    });
+    let Some(before) = before else { return Ok(()) };
+    let read = async { store.open_other(&before.series).await?.newest_site_claim(None).await };
+    match read.await {
+        Ok(Some(last)) if last.claim.is_restore => store.add_site_claim(None, last.claim, last.access).await,
+        Err(error @ StoreError::Bucket { .. }) => Err(error),
+        // Damage in the old series must not end the backups.
+        _ => Ok(()),
+    }
+}
+
 /// On the primary: raises the alarm while another cluster of this name ships log. Never returns.
 pub(super) async fn watch(cx: &Context) {
     let (node, mut last_pieces) = (&cx.node, BTreeMap::new());

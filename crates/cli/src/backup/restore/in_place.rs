@@ -141,7 +141,13 @@ async fn check_turn(seed: &trine_config::Config, store: &trine_store::Store) -> 
         Some(site) => site.series.as_ref() == Some(series),
         None => seed.incarnation_of(series).is_some(),
     };
-    let newest = if is_shared { store.newest_site_claim(None).await? } else { None };
+    let mut newest = if is_shared { store.newest_site_claim(None).await? } else { None };
+    // A replacement is undone only in the series that is in use.
+    if newest.as_ref().is_some_and(|newest| newest.claim.is_restore)
+        && let Some(used) = trine_agent::used_series(seed)
+    {
+        newest = store.open_other(&used).await?.newest_site_claim(None).await?;
+    }
     let newest = newest.filter(|newest| newest.claim.holder != holder(seed));
     let follows = site.is_some_and(|site| site.claims_series().is_some() && !site.admits_writers());
     if follows || newest.as_ref().is_some_and(|c| !c.claim.is_of(&seed.cluster_id) || c.claim.end.is_some()) {
