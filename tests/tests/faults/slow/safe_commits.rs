@@ -71,7 +71,7 @@ fn a_lowered_commit_is_shown_to_nobody_before_a_standby_has_it() {
         // The request begins long before its commit, which another session must not see.
         let rows = superuser.value(count)?;
         superuser.rows("select pg_advisory_lock(1)")?;
-        lowered.repeat(format!("select pg_advisory_xact_lock(1); {insert}"));
+        let _inserts = lowered.repeat(format!("select pg_advisory_xact_lock(1); {insert}"));
         let waits = "select 1 from pg_stat_activity where wait_event = 'advisory'";
         wait_until("the insert to begin", LONG, || Ok(superuser.value(waits)? == "1"))?;
         let seen = thread::scope(|scope| {

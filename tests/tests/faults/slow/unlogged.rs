@@ -51,6 +51,7 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         switch_over(cluster)?;
         ensure!(session.run("select count(*) from large")? == "0");
         ensure!(session.run(STATE)? == "1000 1000 6", "beside a disposable table");
-        Ok(())
+        // The last checks read each table on the standbys.
+        session.run(r#"drop table cache, uses, empty, large, "odd\'""#).map(drop)
     });
 }

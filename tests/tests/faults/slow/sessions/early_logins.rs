@@ -87,7 +87,12 @@ fn sessions_left_after(cluster: &Cluster, lock: &str) -> Result<usize> {
         pool[0].run("commit")?;
         switchover.join().unwrap()
     })?;
-    Ok(pool.iter_mut().filter_map(|session| session.run("select 1").ok()).count())
+    // A session that meets a limit tries again for some time.
+    Ok(thread::scope(|scope| {
+        let answers: Vec<_> =
+            pool.iter_mut().map(|session| scope.spawn(|| session.run("select 1"))).collect();
+        answers.into_iter().filter_map(|answer| answer.join().unwrap().ok()).count()
+    }))
 }
 
 /// Checks that each session has its state and can write, and that there are no other backends.
