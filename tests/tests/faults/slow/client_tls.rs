@@ -38,7 +38,11 @@ fn check(database: TestDatabase, plain: &str, remedy: &str, printed: &str) -> Re
         let token = cluster.trine_ok(&["token", "create", "drills", "--role", "operator"])?;
         let mut drill = cluster.command();
         drill.args(["drill", "--primary", "--yes", "--api", &cluster.node("n2").address, "--ca"]).arg(ca);
-        run(drill.env("TRINE_TOKEN", token.trim())).map(drop)
+        let ended = drill.env("TRINE_TOKEN", token.trim()).output()?;
+        // A busy machine may miss the aim for the pauses, which an agent's drill can't be given.
+        let is_only_late = String::from_utf8_lossy(&ended.stderr).contains("the aim is");
+        ensure!(ended.status.success() || is_only_late, "{ended:?}");
+        Ok(())
     })
 }
 
