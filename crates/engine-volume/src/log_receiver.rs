@@ -105,6 +105,12 @@ impl LogReceiver {
         Some(Self { upstream, epoch, flow, task: Some(task) })
     }
 
+    /// Whether the task has ended without a verdict, because its volume was closed while it began.
+    pub(super) fn is_dead(&self) -> bool {
+        self.task.as_ref().is_none_or(JoinHandle::is_finished)
+            && matches!(*self.flow.borrow(), ReplicationState::Connecting(_))
+    }
+
     /// Ends the task. When this returns, the copy receives nothing more. Can be called again after its future
     /// was dropped.
     pub(super) async fn stop(&mut self) {

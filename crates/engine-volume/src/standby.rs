@@ -58,7 +58,8 @@ impl EngineState {
         }
         let mut flow = {
             let mut receiver = self.log_receiver.lock().await;
-            let same = |f: &LogReceiver| f.upstream == upstream.node && f.epoch == history.epoch;
+            let same =
+                |f: &LogReceiver| f.upstream == upstream.node && f.epoch == history.epoch && !f.is_dead();
             if !receiver.as_ref().is_some_and(same) {
                 if let Some(f) = receiver.as_mut() {
                     f.stop().await;
