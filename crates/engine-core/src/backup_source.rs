@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use trine_protocol::{Epoch, Position};
+use trine_protocol::{Epoch, Position, SyncRule};
 use trine_store::{FileChunk, LogHistory, LogReader, MAX_PIECE_BYTES, TransactionBatch};
 
 use crate::EngineError;
@@ -27,6 +27,15 @@ pub trait BackupSource: Send + Sync + fmt::Debug + 'static {
     /// # Errors
     /// [`EngineError::NotRunning`], [`EngineError::WrongRole`], or an error of the database.
     async fn log_end(&self) -> Result<Position, EngineError>;
+
+    /// On a primary: how far the log was acknowledged under `rule`, also by standbys that are gone. May be
+    /// slow.
+    ///
+    /// # Errors
+    /// Those of [`log_end`](Self::log_end).
+    async fn acknowledged_end(&self, _rule: &SyncRule) -> Result<u64, EngineError> {
+        Ok(self.log_end().await?.offset)
+    }
 
     /// On a primary: makes a checkpoint. Returns an offset such that no later snapshot needs the log before
     /// it.

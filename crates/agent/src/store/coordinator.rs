@@ -290,8 +290,13 @@ async fn lasting_end(node: &Core, shipper: &NodeName, end: u64) -> u64 {
     let standbys = rule.standbys.iter().filter(|name| *name != shipper);
     let mut flushed: Vec<u64> = standbys.filter_map(|name| seen.standbys.get(name)?.flushed).collect();
     flushed.sort_unstable();
+    let covered = match (flushed.into_iter().nth_back(others), &node.store.source) {
+        // Standbys that are gone may have acknowledged commits since anybody has last looked.
+        (None, Some(source)) => source.acknowledged_end(rule).await.ok(),
+        (covered, _) => covered,
+    };
     let floor = Some(node.floor.get(&state)).filter(|floor| floor.epoch == state.epoch);
-    flushed.into_iter().nth_back(others).max(floor.map(|floor| floor.offset)).unwrap_or(0).min(end)
+    covered.max(floor.map(|floor| floor.offset)).unwrap_or(0).min(end)
 }
 
 /// Nothing is known about a store that was replaced.

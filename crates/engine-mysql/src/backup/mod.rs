@@ -46,7 +46,7 @@ use tokio::time::timeout;
 use trine_engine_core::common::files::{remove_file, remove_tree};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{BackupSource, EngineError, LogRead, Snapshot};
-use trine_protocol::{Epoch, Position};
+use trine_protocol::{Epoch, Position, SyncRule};
 use trine_store::{LogHistory, LogReader};
 
 use super::dialect::{Dialect, GtidSet};
@@ -180,6 +180,21 @@ impl BackupSource for MysqlBackups {
     async fn log_end(&self) -> Result<Position, EngineError> {
         self.mysql.must_be_primary("read the end of the log")?;
         Ok(log_end::position(self.own_end().await?))
+    }
+
+    /// A transaction is committed only after its acknowledgment.
+    async fn acknowledged_end(&self, _rule: &SyncRule) -> Result<u64, EngineError> {
+        const ACTION: &str = "report what is acknowledged";
+        if self.mysql.config.dialect != Dialect::MariaDb {
+            return self.own_end().await;
+        }
+        let (process, mut session) = self.session().await?;
+        let file = session.status(ACTION, "binlog_snapshot_file").await?;
+        let at: u64 = session.status(ACTION, "binlog_snapshot_position").await?.parse().unwrap_or(0);
+        let asked = format!("select coalesce(binlog_gtid_pos({}, {at}), '')", crate::session::literal(&file));
+        let list: String = session.value(ACTION, &asked).await?;
+        self.return_session(process, session);
+        Ok(crate::dialect::mariadb::last_in_list(&list).map_or(0, |end| end.number))
     }
 
     /// The log in the store begins with the last transaction. So it is not empty in an idle cluster.

@@ -32,7 +32,7 @@ use tokio_postgres::Row;
 use tokio_postgres::types::{ToSql, Type};
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{BackupSource, EngineError, LogRead, Role, Snapshot};
-use trine_protocol::{Epoch, Position};
+use trine_protocol::{Epoch, Position, SyncRule};
 use trine_store::{LogHistory, LogReader};
 
 use super::Postgres;
@@ -138,6 +138,16 @@ impl PostgresBackups {
 impl BackupSource for PostgresBackups {
     async fn log_end(&self) -> Result<Position, EngineError> {
         Ok(self.primary_log().await?.0)
+    }
+
+    /// The slot of a standby keeps what it has last flushed.
+    async fn acknowledged_end(&self, rule: &SyncRule) -> Result<u64, EngineError> {
+        const SLOTS: &str = "select restart_lsn::text from pg_replication_slots where slot_name::text = \
+            any ($1) and restart_lsn is not null order by pg_replication_slots.restart_lsn desc";
+        let names: Vec<String> =
+            rule.standbys.iter().map(|name| crate::config::slot_name(name.as_str())).collect();
+        let rows = self.query("report what is acknowledged", SLOTS, &[(&names, Type::TEXT_ARRAY)]).await?;
+        Ok(rows.get(rule.acks.saturating_sub(1)).and_then(|row| parse_lsn(row.get(0))).unwrap_or(0))
     }
 
     async fn checkpoint(&self) -> Result<u64, EngineError> {
