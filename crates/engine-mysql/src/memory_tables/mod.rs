@@ -68,7 +68,7 @@ impl Mysql {
         if names.is_empty() {
             return Ok(());
         }
-        Err(EngineError::Config(format!(
+        Err(EngineError::RestoreFailed(format!(
             "the replica serves nobody, because no backup has the rows of MEMORY tables: change {} to \
              InnoDB on the primary, and run `trine backup`",
             listed(&names)
