@@ -23,16 +23,17 @@ const MAX_MIB: i64 = 64;
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 const ACTION: &str = "keep the rows of its unlogged tables";
 
-/// The unlogged tables and sequences that no pattern names, if they have content or a table refers to them.
-/// The sizes come from the files, because `pg_relation_size` waits for locks.
-const UNLOGGED: &str = "with files as (select oid, coalesce((pg_stat_file(pg_relation_filepath(oid), true))\
-        .size, 0) as size from pg_class where relpersistence = 'u') \
-    select c.oid::regclass::text, name, (select sum(size) from files f where f.oid in (c.oid, reltoastrelid) \
+/// The unlogged tables and sequences that have content and that no pattern names, and those that these refer
+/// to, the smallest first. The sizes come from the files, because `pg_relation_size` waits for locks.
+const UNLOGGED: &str = "with recursive files as (select c.oid, relkind, reltoastrelid as toast, \
+        concat_ws('.', current_database(), nspname, relname) as name, \
+        coalesce((pg_stat_file(pg_relation_filepath(c.oid), true)).size, 0) as size \
+        from pg_class c join pg_namespace n on n.oid = relnamespace where relpersistence = 'u'), \
+    kept (oid) as (select oid from files where relkind in ('r', 'S') and size > 0 and not name like any ($1) \
+        union select confrelid from pg_constraint join kept on conrelid = kept.oid) \
+    select c.oid::regclass::text, name, (select sum(size) from files f where f.oid in (c.oid, c.toast) \
         or f.oid in (select indexrelid from pg_index where indrelid = c.oid))::bigint \
-    from pg_class c join files using (oid) join pg_namespace n on n.oid = relnamespace, \
-        concat_ws('.', current_database(), nspname, relname) name \
-    where relkind in ('r', 'S') and not name like any ($1) \
-    and (size > 0 or exists (select from pg_constraint where confrelid = c.oid)) order by name";
+    from files c join kept using (oid) where not name like any ($1) order by 3, 2";
 
 /// The next primary finds the tables in a setting of the agent's role, which needs no login to each database.
 /// A dump has this setting too, so each table is there with its OID and its name.
@@ -62,7 +63,7 @@ pub(crate) struct UnloggedTables {
     /// As SQL needs them, and as `engine.disposable_tables` does.
     tables: Vec<String>,
     names: Vec<String>,
-    bytes: i64,
+    bytes: Vec<i64>,
 }
 
 impl Postgres {
@@ -87,7 +88,7 @@ impl Postgres {
                 session.client.query(UNLOGGED, &[&patterns]).await.map_err(EngineError::sql(ACTION))?;
             let column = |index: usize| rows.iter().map(|row| row.get(index)).collect();
             let (tables, names) = (column(0), column(1));
-            let bytes = rows.iter().map(|row| row.get::<_, i64>(2)).sum();
+            let bytes = rows.iter().map(|row| row.get(2)).collect();
             all.extend((!rows.is_empty()).then_some(UnloggedTables {
                 database,
                 session,
@@ -117,7 +118,7 @@ impl Postgres {
         let names = all.iter().flat_map(|one| one.names.clone()).collect();
         Ok(if are_oversized(&all) {
             let why = "They are too large to be kept: switchovers are refused, and a stop of the primary's \
-                agent empties them.";
+                agent empties the largest.";
             Finding::warning("unlogged tables", names, why, remedy)
         } else {
             Finding::note("unlogged tables", names, "A failover empties them, as a crash does.", remedy)
@@ -125,19 +126,26 @@ impl Postgres {
     }
 
     pub(crate) async fn keep_unlogged(&self) -> Result<(), EngineError> {
-        let all = self.unlogged_tables().await?;
-        if are_oversized(&all) {
-            return Err(EngineError::Config(describe(&all, &format!("have more than {MAX_MIB} MiB"))));
-        }
+        let (all, mut room) = (self.unlogged_tables().await?, MAX_MIB << 20);
         let note = format!(
             "select format('alter role trine in database %I set trine.unlogged = %L', current_database(), \
              array_agg(oid || ' ' || relname)) from pg_class where {LISTED} or oid::regclass::text = any ($1)"
         );
-        let mut kept = Ok(());
+        let mut kept = match are_oversized(&all) {
+            true => Err(EngineError::Config(describe(&all, &format!("have more than {MAX_MIB} MiB")))),
+            false => Ok(()),
+        };
         for one in &all {
+            // A stop that can't be refused keeps what fits, and a single page always, as that of a sequence.
+            let fitting = one.tables.iter().zip(&one.bytes).filter(|(_, bytes)| {
+                let fits = **bytes <= room.max(8192);
+                room -= if fits { **bytes } else { 0 };
+                fits
+            });
+            let tables: Vec<String> = fitting.map(|(table, _)| table.clone()).collect();
             let keep = async {
-                let note = one.session.client.query_one(&note, &[&one.tables]).await?;
-                convert(&one.session, one.tables.clone(), "logged", note.get(0)).await
+                let note = one.session.client.query_one(&note, &[&tables]).await?;
+                convert(&one.session, tables, "logged", note.get(0)).await
             };
             kept = kept.and(keep.await.map_err(|error| {
                 let why = format!("can't all be made logged ({})", EngineError::sql(ACTION)(error).chain());
@@ -200,11 +208,11 @@ async fn convert(session: &PgSession, mut left: Vec<String>, to: &str, last: &st
 }
 
 fn are_oversized(all: &[UnloggedTables]) -> bool {
-    all.iter().map(|one| one.bytes).sum::<i64>() > MAX_MIB << 20
+    all.iter().flat_map(|one| &one.bytes).sum::<i64>() > MAX_MIB << 20
 }
 
 fn describe(all: &[UnloggedTables], why: &str) -> String {
-    let names: Vec<&str> = all.iter().flat_map(|one| &one.names).map(String::as_str).collect();
+    let names: Vec<&str> = all.iter().flat_map(|one| one.names.iter().rev()).map(String::as_str).collect();
     let (shown, more) = names.split_at(names.len().min(5));
     format!(
         "the unlogged tables {}{} would be emptied, because they {why}. Run `alter table … set logged`, or \

@@ -184,9 +184,12 @@ fn idle_sessions_move_and_a_lock_does_not(cluster: &Cluster) -> Result<()> {
 fn no_session_finds_its_unlogged_table_empty(cluster: &Cluster) -> Result<()> {
     let mut job = Session::open(cluster, "n1", WRITER)?;
     job.run("create unlogged table staged as select repeat('x', 1000) from generate_series(1, 70000)")?;
+    job.run("create unlogged table small as select 1")?;
     cluster.trine_ok(&["switchover", "--force"])?;
     job.expect_end("unlogged")?;
-    Session::open(cluster, "n1", WRITER)?.run("drop table staged").map(drop)
+    let mut next = Session::open(cluster, "n1", WRITER)?;
+    ensure!(next.run("table small")? == "1", "a large table has cost the rows of a small one");
+    next.run("drop table staged, small").map(drop)
 }
 
 fn a_forwarded_transaction_is_counted(cluster: &Cluster) -> Result<()> {

@@ -19,7 +19,9 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         let (cluster, [_, _, last]) = (&s.cluster, in_turn(&s.cluster)?);
         let mut session = Session::open(cluster, last, WRITER)?;
         session.run(
-            "create unlogged table cache (id serial primary key); create unlogged table empty (); \
+            "create unlogged table cache (id serial primary key); create unlogged table empty (id int primary key); \
+             create unlogged table cycle (id int primary key references empty); \
+             alter table empty add foreign key (id) references cycle; \
              create unlogged table \"odd\\'\" (id serial); insert into \"odd\\'\" default values; \
              alter sequence \"odd\\'_id_seq\" set logged; \
              alter database app set standard_conforming_strings = off; \
@@ -27,7 +29,7 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
              insert into cache select from generate_series(1, 1000); insert into uses table cache",
         )?;
         let before = session.run(STATE)?;
-        ensure!(before == "1000 1000 5", "{before}");
+        ensure!(before == "1000 1000 6", "{before}");
         cluster.trine_ok(&["set", "engine.parameters.max_connections=90", "--yes"])?;
         ensure!(session.run(STATE)? == before, "after a change of settings");
 
@@ -50,8 +52,8 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         cluster.trine_ok(&["set", "engine.disposable_tables=[\"app.*.large\"]", "--yes"])?;
         switch_over(cluster)?;
         ensure!(session.run("select count(*) from large")? == "0");
-        ensure!(session.run(STATE)? == "1000 1000 6", "beside a disposable table");
+        ensure!(session.run(STATE)? == "1000 1000 7", "beside a disposable table");
         // The last checks read each table on the standbys.
-        session.run(r#"drop table cache, uses, empty, large, "odd\'""#).map(drop)
+        session.run(r#"drop table cache, uses, empty, cycle, large, "odd\'""#).map(drop)
     });
 }
