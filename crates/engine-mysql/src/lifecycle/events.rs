@@ -26,10 +26,10 @@ const LAST_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 const NO_SUCH_TABLE: u16 = 1146;
 
 /// The rows of `trine.event`: by schema and name, when the event was altered, and its state.
-type Records = BTreeMap<(String, String), (u64, String)>;
+type EventStates = BTreeMap<(String, String), (u64, String)>;
 
 /// Returns `None` without the table, which versions before 0.4.0 did not have.
-async fn records(session: &mut MysqlSession) -> Result<Option<Records>, EngineError> {
+async fn records(session: &mut MysqlSession) -> Result<Option<EventStates>, EngineError> {
     match select(session, "select db, name, altered, state from trine.event").await {
         Err(EngineError::MySql { source: Error::Server(e), .. }) if e.code == NO_SUCH_TABLE => Ok(None),
         rows => Ok(Some(rows?.into_iter().map(|(db, name, at, state)| ((db, name), (at, state))).collect())),

@@ -19,7 +19,8 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         let (cluster, [_, _, last]) = (&s.cluster, in_turn(&s.cluster)?);
         let mut session = Session::open(cluster, last, WRITER)?;
         session.run(
-            "create unlogged table cache (id serial primary key); create unlogged table empty (id int primary key); \
+            "create unlogged table cache (id serial primary key); \
+             create unlogged table empty (id int primary key); \
              create unlogged table cycle (id int primary key references empty); \
              alter table empty add foreign key (id) references cycle; \
              create unlogged table \"odd\\'\" (id serial); insert into \"odd\\'\" default values; \
