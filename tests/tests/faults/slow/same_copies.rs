@@ -137,7 +137,7 @@ fn ddl_is_seen_in_batches_routines_and_computed_texts(database: TestDatabase) {
     const ADD: &str = "alter table u add pub char(36) default (uuid())";
     scenario_on(database, "migrations", Options::local(), |s| {
         // Only a semicolon with a space ends a command.
-        let padded = |bytes: usize| format!("insert into u values (2, '{}');{ADD}", "x".repeat(bytes));
+        let padded = |bytes: usize| format!("replace u (id, t) values (2, '{}');{ADD}", "x".repeat(bytes));
         let helper = "create procedure add_column(d text) begin \
                       set @q = concat('alter table u add ', d);prepare s from @q;execute s;end";
         let accepted = [

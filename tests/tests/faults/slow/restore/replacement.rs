@@ -65,7 +65,8 @@ fn a_running_cluster_stops_only_on_request_and_can_go_on() -> Result<()> {
 
         old.trine_ok(&UNDO)?;
         clients.wait_acked(5)?;
-        old.wait_healthy()?;
+        // The alarm about the other cluster's log lasts for some minutes.
+        old.wait_status("two standbys", SOON, |now| now.sync.standbys.len() == 2)?;
         ensure!(!String::from_utf8(old.trine(&["status"])?.stdout)?.contains("site"), "it has become a site");
         old.trine_ok(&["follow", "--allow"])?;
         old.trine_ok(&["switchover"])?;
@@ -133,6 +134,7 @@ fn a_restore_in_place_on_new_machines_replaces_the_old_ones() -> Result<()> {
         let dir = &new.node("n1").dir;
         fs::remove_file(dir.join("seed"))?;
         namespace::run(Command::new("cp").arg("-a").arg(old.node("n1").dir.join("tls")).arg(dir))?;
+        fs::copy(old.dir().join("ca/ca.pem"), new.dir().join("ca/ca.pem"))?;
         let arguments = ["--to", "latest", "--yes", "test", "--replace", "test"];
         expect(&in_place(&new, Some("n1"), &arguments).output()?, 0, "test is replaced")?;
         wait_replaced(old)?;
