@@ -127,7 +127,7 @@ impl Folders {
              engine = {{ kind = '{kind}', verify_every_h = 0 }}\n\
              sync = {{ acks = {acks}, durability = '{durability}', grace_ms = 5000 }}\n\
              replace = {{ spares = ['/spare'], failed_after_s = 1, slow_after_s = 0 }}\n\
-             endpoint = {{ max_connections = 100, reader_max_lag_ms = 0, tls = 'offer', \
+             endpoint = {{ max_connections = 100, reader_max_lag_ms = 0, tls = 'off', \
              reader_consistency = '{reads}' }}\n",
             self.path.join(me.as_str()).display()
         );
