@@ -9,7 +9,12 @@ const PAUSE_US = 20_000;
 $at = parse_url($url);
 $isPostgres = str_starts_with($at['scheme'], 'postgres');
 $source = ($isPostgres ? 'pgsql' : 'mysql') . ":host={$at['host']};port={$at['port']};dbname=app";
-$options = $isPostgres ? [] : [PDO::MYSQL_ATTR_COMPRESS => true, PDO::ATTR_EMULATE_PREPARES => false];
+parse_str($at['query'], $query);
+$options = $isPostgres ? [] : [
+    PDO::MYSQL_ATTR_COMPRESS => true,
+    PDO::MYSQL_ATTR_SSL_CA => $query['ssl_ca'],
+    PDO::ATTR_EMULATE_PREPARES => false,
+];
 $database = new PDO($source, $at['user'], rawurldecode($at['pass']), $options);
 $database->exec(str_replace('INDEX', '0', $mark));
 $insert = $database->prepare('insert into moves (driver, number) values (?, ?)');
