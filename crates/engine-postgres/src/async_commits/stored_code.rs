@@ -10,7 +10,7 @@ use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use trine_engine_core::EngineError;
 
-use super::lock;
+use super::commits::lock;
 use super::words::{BINDS_NAME, COUNTS, LOWERS, Names, RISKS, SEQUENCE, Search, hash};
 use crate::Postgres;
 

@@ -1,25 +1,35 @@
 //! A client's connection to the primary, with the waits that its requests and those of others need.
 
+use std::collections::HashMap;
 use std::io;
 use std::mem::{replace, take};
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;
+use trine_engine_core::common::answer_gate::AnswerGate;
 use trine_platform::{BoxFuture, BoxStream};
 
+use super::commits::{Commits, Running, lock};
 use super::session::Session;
 use super::stored_code::{StoredCode, unknown};
 use super::words::{COUNTS, DEFINES, Effects, INSTALLS, LOOKS, LOWERS, RESETS, RISKS};
-use super::{CommitWatch, Running, lock};
 
 /// Messages that call `current_setting`, `pg_backend_pid` and `current_database`. Unlike a query, a
 /// `FunctionCall` leaves the session's unnamed statement alone.
 const ASK_LEVEL: &[u8] = b"F\0\0\0\x24\0\0\x08\x1d\0\0\0\x01\0\0\0\x12synchronous_commit\0\0";
 const ASK_PID: &[u8] = b"F\0\0\0\x0e\0\0\x07\xea\0\0\0\0\0\0";
 const ASK_DATABASE: &[u8] = b"F\0\0\0\x0e\0\0\x03\x5d\0\0\0\0\0\0";
+
+/// What the sessions of one primary share.
+#[derive(Debug)]
+pub(crate) struct CommitWatch {
+    pub(super) commits: Arc<Commits>,
+    pub(crate) gate: Arc<AnswerGate>,
+    pub(super) databases: Mutex<HashMap<String, Arc<StoredCode>>>,
+}
 
 /// A session's `synchronous_commit`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
