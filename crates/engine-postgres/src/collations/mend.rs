@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use trine_engine_core::EngineError;
 
-use super::record::Record;
-use super::survey::Collation;
-use super::{Collations, State};
+use super::record::{Collation, Record};
+use super::state::{Collations, State};
 use crate::Postgres;
 use crate::session::PgSession;
 

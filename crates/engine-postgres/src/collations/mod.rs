@@ -1,24 +1,21 @@
 //! Keeps clients from indexes that another collation library has sorted.
 //!
-//! The data has a [`Record`] of the order of its indexes, and each run of the database finds out how it sorts
+//! The data has a record of the order of its indexes, and each run of the database finds out how it sorts
 //! itself. Where the two differ, no client logs in. A primary then checks the indexes and renews the record,
 //! and a standby waits for that.
 
 mod mend;
 mod record;
+mod state;
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::{EngineError, Inspection};
-use trine_protocol::Moment;
 
-use self::record::Record;
 pub use self::record::record_foreign_data;
-use self::survey::Collation;
+pub(crate) use self::state::Collations;
 pub use self::survey::used_collations;
 use crate::Postgres;
 use crate::session::PgSession;
@@ -30,101 +27,7 @@ const INTERVAL: Duration = Duration::from_secs(10);
 /// A survey logs in to each database. With many of them, it gets no more than this fraction of the time.
 const SURVEY_SHARE: u32 = 200;
 
-/// What is known about one run of the database. The next run may load other libraries.
-#[derive(Debug, Default)]
-pub(crate) struct Collations {
-    database: u32,
-    state: Mutex<State>,
-    /// Locked by the task that surveys and mends.
-    task: Arc<AsyncMutex<()>>,
-    /// Locked for a survey that a client waits for, so that a crowd takes one connection.
-    login: AsyncMutex<()>,
-}
-
-#[derive(Debug, Default)]
-struct State {
-    record: Record,
-    read_at: Moment,
-    /// The collations of each database that has been surveyed.
-    used: BTreeMap<String, Vec<Collation>>,
-    due: Moment,
-    is_primary: bool,
-    /// Whether this run has renewed the record. A collation that it lacks has then come into use here.
-    has_recorded: bool,
-    /// A read replica can log in only before it admits clients.
-    is_replica: bool,
-    /// The indexes that need no second check after another one has failed.
-    checked: BTreeSet<(String, u32)>,
-    failure: Option<String>,
-}
-
-impl State {
-    /// The collations of a database whose indexes may be in another order.
-    fn doubtful<'a>(&'a self, database: &'a str) -> impl Iterator<Item = &'a Collation> {
-        let used = self.used.get(database).into_iter().flatten();
-        used.filter(move |collation| self.record.doubts(database, collation, self.has_recorded))
-    }
-
-    fn closed(&self) -> Vec<String> {
-        self.used.keys().filter(|database| self.doubtful(database).next().is_some()).cloned().collect()
-    }
-
-    /// What this run would record.
-    fn orders(&self) -> BTreeMap<String, String> {
-        self.used.values().flatten().map(|used| (used.name.clone(), used.order.clone())).collect()
-    }
-
-    fn other_order(&self) -> Option<String> {
-        self.orders().into_iter().find_map(|(name, own)| {
-            let built = self.record.orders.get(&name).filter(|built| **built != own)?;
-            Some(format!(
-                "it gets no readers, because it may sort text in another way than the indexes: its collation \
-                 {name} is {own}, and theirs is {built}"
-            ))
-        })
-    }
-
-    fn why_no_readers(&self) -> Option<String> {
-        let waits = !self.closed().is_empty() || self.record.unchecked.values().any(|of| !of.is_empty());
-        let text = || "it gets no readers until a primary has checked the indexes on text".to_owned();
-        self.other_order().or(waits.then(text))
-    }
-}
-
-impl Collations {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Postgres {
-    fn collations(&self) -> Result<Arc<Collations>, EngineError> {
-        let mut run = self.collations.lock().unwrap_or_else(PoisonError::into_inner);
-        let database = self.database_pid()?;
-        if run.database != database {
-            *run = Arc::new(Collations { database, ..Collations::default() });
-        }
-        Ok(Arc::clone(&run))
-    }
-
-    pub(crate) async fn read_orders(&self, session: &PgSession) -> Result<Arc<Collations>, EngineError> {
-        let (run, began) = (self.collations()?, self.clock.now());
-        let (record, is_primary) = Record::read(session).await?;
-        let mut state = run.state();
-        // An answer from before a promotion may come last.
-        if began >= state.read_at {
-            if is_primary != state.is_primary {
-                state.failure = None;
-            }
-            if !is_primary && record.orders != state.record.orders {
-                state.due = Moment::default();
-            }
-            (state.record, state.is_primary, state.read_at) = (record, is_primary, began);
-        }
-        drop(state);
-        Ok(run)
-    }
-
     /// Fills in an inspection, and starts the work that is due.
     pub(crate) async fn inspect_collations(
         self: &Arc<Self>,

@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
 
-use super::survey::Collation;
 use crate::session::{PgSession, literal};
 
 const READ: &str = "select not pg_is_in_recovery(), (select substr(c, 18) from pg_db_role_setting, \
@@ -16,6 +15,21 @@ const READ: &str = "select not pg_is_in_recovery(), (select substr(c, 18) from p
 /// In `used.sql` and `indexes.sql`, the number for how text search folds case. Only a new major version
 /// changes that.
 const TEXT_SEARCH: u32 = 1;
+
+/// A collation that a database uses.
+#[derive(Clone, Debug)]
+pub(super) struct Collation {
+    pub(super) oid: u32,
+    /// Its provider, locale and encoding, which mean the same in each database.
+    pub(super) name: String,
+    /// The library's version, and a checksum of how it sorts a sample. Neither is enough: C.UTF-8 has no
+    /// version, distributions patch their locales, and the sample lacks most strings.
+    pub(super) order: String,
+    /// Whether the version that PostgreSQL has recorded is that of the library. `None`: it records none.
+    pub(super) is_current: Option<bool>,
+    /// The statement that ends PostgreSQL's warnings about another version.
+    pub(super) refresh: Option<String>,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename = "CollationRecord")]

@@ -2,7 +2,8 @@
 
 use trine_engine_core::EngineError;
 
-use super::Collations;
+use super::record::Collation;
+use super::state::Collations;
 use crate::Postgres;
 use crate::session::PgSession;
 
@@ -11,21 +12,6 @@ const ACTION: &str = "report its collations";
 /// The limit -2 marks a database that is half dropped.
 const DATABASES: &str = "select datname::text, datallowconn from pg_database \
     where datname <> 'template0' and datconnlimit <> -2";
-
-/// A collation that a database uses.
-#[derive(Clone, Debug)]
-pub(super) struct Collation {
-    pub(super) oid: u32,
-    /// Its provider, locale and encoding, which mean the same in each database.
-    pub(super) name: String,
-    /// The library's version, and a checksum of how it sorts a sample. Neither is enough: C.UTF-8 has no
-    /// version, distributions patch their locales, and the sample lacks most strings.
-    pub(super) order: String,
-    /// Whether the version that PostgreSQL has recorded is that of the library. `None`: it records none.
-    pub(super) is_current: Option<bool>,
-    /// The statement that ends PostgreSQL's warnings about another version.
-    pub(super) refresh: Option<String>,
-}
 
 /// The query for the collations of a database that depend on a library. Each row has the collation's number,
 /// its name, a query for its order, whether its recorded version is current, and a statement to refresh that.
