@@ -52,6 +52,16 @@ const RELEASE: &str = "select array(select oid::regclass::text from pg_class whe
     and current_setting('server_version_num')::int >= 150000 and oid in (select objid from pg_depend \
     where classid = 'pg_class'::regclass and refobjid in (select oid from pg_class where LISTED)))";
 
+/// The statements that drop the foreign keys among the tables `$1`, and those that create them again.
+const KEYS: &str = "select coalesce(string_agg(format('alter table %s drop constraint %I;', \
+        conrelid::regclass, conname), ''), ''), \
+    coalesce(string_agg(format('alter table %1$s add constraint %2$I %3$s; \
+        comment on constraint %2$I on %1$s is %4$L;', conrelid::regclass, conname, \
+        pg_get_constraintdef(oid), obj_description(oid, 'pg_constraint')), '' order by oid), '') \
+    from pg_constraint c where contype = 'f' and conrelid <> confrelid \
+    and conrelid::regclass::text = any ($1) and confrelid::regclass::text = any ($1) \
+    and not exists (select from pg_trigger where tgconstraint = c.oid and tgenabled <> 'O')";
+
 /// The agent's changes wait for no standby: the stop sends them, or the barrier follows them.
 const BEGIN: &str = "begin; set local synchronous_commit = local; set local lock_timeout = '2s'; \
     set local session_replication_role = replica";
@@ -184,27 +194,42 @@ impl Postgres {
 
 /// Changes as many tables as it can in one transaction, which ends with the statements `last`.
 async fn convert(session: &PgSession, mut left: Vec<String>, to: &str, last: &str) -> Result<(), Error> {
+    // The expression of an index runs with the rights of the table's owner, and may need its schema.
+    let change = |table: &String| {
+        format!(
+            "select set_config('search_path', 'pg_catalog, ' || relnamespace::regnamespace || ', public', \
+             true) from pg_class where oid = {}::regclass; alter table {table} set {to}; \
+             set local search_path = pg_catalog;",
+            literal(table)
+        )
+    };
     session.client.batch_execute(BEGIN).await?;
     // Foreign keys demand an order, so a table that is refused gets its turn again after the others.
     let (mut outcome, mut count) = (Ok(()), 0);
     while replace(&mut count, left.len()) != count {
-        outcome = Ok(());
         for table in take(&mut left) {
-            // The expression of an index runs with the rights of the table's owner, and may need its schema.
-            let change = format!(
-                "savepoint s; select set_config('search_path', 'pg_catalog, ' || relnamespace::regnamespace \
-                 || ', public', true) from pg_class where oid = {}::regclass; alter table {table} set {to}; \
-                 set local search_path = pg_catalog; release s",
-                literal(&table)
-            );
-            if let Err(error) = session.client.batch_execute(&change).await {
-                session.client.batch_execute("rollback to s").await?;
+            if attempt(session, &change(&table)).await.is_err() {
                 left.push(table);
-                outcome = Err(error);
             }
         }
     }
+    if !left.is_empty() {
+        // A cycle has no such order.
+        let keys = session.client.query_one(KEYS, &[&left]).await?;
+        let (remove, restore): (&str, &str) = (keys.get(0), keys.get(1));
+        let changes: String = left.iter().map(change).collect();
+        outcome = attempt(session, &format!("{remove} {changes} {restore}")).await;
+    }
     session.client.batch_execute(&format!("{last}; commit")).await.and(outcome)
+}
+
+/// Runs all of the statements or none, and leaves the transaction usable.
+async fn attempt(session: &PgSession, statements: &str) -> Result<(), Error> {
+    let outcome = session.client.batch_execute(&format!("savepoint s; {statements} release s")).await;
+    if outcome.is_err() {
+        session.client.batch_execute("rollback to s").await?;
+    }
+    outcome
 }
 
 fn are_oversized(all: &[UnloggedTables]) -> bool {

@@ -8,9 +8,10 @@ use trine_tests::{Options, scenario, wait_until};
 use super::sessions::client::{LONG, Session, WRITER};
 use super::sessions::{in_turn, switch_over};
 
-/// The rows, the next number, and how many relations are unlogged.
+/// The rows, the next number, the foreign keys of a cycle with rows, and how many relations are unlogged.
 const STATE: &str = "select concat_ws(' ', (select count(*) from cache join uses using (id)), \
     (select last_value from cache_id_seq), \
+    (select count(*) from hen, egg, pg_constraint where conname in ('hen_id_fkey', 'egg_id_fkey')), \
     (select count(*) from pg_class where relpersistence = 'u' and relkind <> 'i' and relkind <> 't'))";
 
 #[test]
@@ -20,9 +21,9 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         let mut session = Session::open(cluster, last, WRITER)?;
         session.run(
             "create unlogged table cache (id serial primary key); \
-             create unlogged table empty (id int primary key); \
-             create unlogged table cycle (id int primary key references empty); \
-             alter table empty add foreign key (id) references cycle; \
+             create unlogged table hen (id int primary key); insert into hen values (1); \
+             create unlogged table egg (id int primary key references hen); insert into egg values (1); \
+             alter table hen add foreign key (id) references egg; \
              create unlogged table \"odd\\'\" (id serial); insert into \"odd\\'\" default values; \
              alter sequence \"odd\\'_id_seq\" set logged; \
              alter database app set standard_conforming_strings = off; \
@@ -30,7 +31,7 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
              insert into cache select from generate_series(1, 1000); insert into uses table cache",
         )?;
         let before = session.run(STATE)?;
-        ensure!(before == "1000 1000 6", "{before}");
+        ensure!(before == "1000 1000 2 6", "{before}");
         cluster.trine_ok(&["set", "engine.parameters.max_connections=90", "--yes"])?;
         ensure!(session.run(STATE)? == before, "after a change of settings");
 
@@ -53,8 +54,8 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         cluster.trine_ok(&["set", "engine.disposable_tables=[\"app.*.large\"]", "--yes"])?;
         switch_over(cluster)?;
         ensure!(session.run("select count(*) from large")? == "0");
-        ensure!(session.run(STATE)? == "1000 1000 7", "beside a disposable table");
+        ensure!(session.run(STATE)? == "1000 1000 2 7", "beside a disposable table");
         // The last checks read each table on the standbys.
-        session.run(r#"drop table cache, uses, empty, cycle, large, "odd\'""#).map(drop)
+        session.run(r#"drop table cache, uses, hen, egg, large, "odd\'""#).map(drop)
     });
 }
