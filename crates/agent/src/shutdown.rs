@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use trine_protocol::{Change, RestraintChange};
 
 use crate::endpoints::{close_endpoints, vacate_database};
@@ -31,6 +31,10 @@ const NEXT_EPOCH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long consensus may take to record that the stop is planned. The other nodes may have stopped already.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long the primary may take to say whether it still needs this node, and how often it is asked.
+const PRIMARY_TIMEOUT: Duration = Duration::from_secs(4);
+const PRIMARY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// After this time, the node has stepped down, and no recent report says that its database works.
 const ABSENT_WITHIN_MS: u64 = 15_000;
@@ -62,6 +66,7 @@ pub(crate) async fn shut_down(
         ship_rest(node).await;
         publish_last_settings(&node.store, &*node.clock).await;
         vacate_database(node, had_sessions).await;
+        wait_for_primary(node).await;
         tokio::join!(announce_absence(node), step_down_before_shutdown(node));
     }
     port_tasks.abort_all();
@@ -77,6 +82,19 @@ pub(crate) async fn shut_down(
     // nevertheless, so the agent waits for the ports only now.
     if timeout(CLOSE_TIMEOUT, port_tasks.shutdown()).await.is_err() {
         tracing::warn!("a port of the agent does not close: one of its threads hangs");
+    }
+}
+
+/// Stays while the primary needs this node's vote for a clean stop. Only PostgreSQL loses rows without one.
+async fn wait_for_primary(node: &Node) {
+    let state = node.state();
+    let Some(primary) = state.primary().filter(|name| *name != node.me()) else { return };
+    let limit = node.clock.patient(PRIMARY_TIMEOUT);
+    while node.engine.kind() == "postgres"
+        && !node.paths.has_lost(primary)
+        && node.peers.call::<_, bool>(primary, "node/delays-stop", &(), limit).await.unwrap_or(false)
+    {
+        sleep(PRIMARY_INTERVAL).await;
     }
 }
 
@@ -147,7 +165,6 @@ mod tests {
 
     use tokio::sync::oneshot;
     use tokio::task::JoinHandle;
-    use tokio::time::sleep;
     use trine_endpoint::Permit;
     use trine_engine_core::{EngineError, ProcessState, Role};
     use trine_platform::RelayThreads;

@@ -464,11 +464,20 @@ pub trait Engine: Send + Sync + fmt::Debug + 'static {
         Ok(None)
     }
 
+    /// On a primary: whether [`keep_unlogged`](Self::keep_unlogged) has anything to keep.
+    ///
+    /// # Errors
+    /// The error of the database.
+    async fn has_unlogged(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     /// On a primary whose clients are paused or gone: lets the next primary have the rows that are in no log.
+    /// With `is_patient`, the database is certain to stop, so this may take long and end sessions.
     ///
     /// # Errors
     /// The next primary would lack rows. [`EngineError::Config`] says which, and what to do.
-    async fn keep_unlogged(&self) -> Result<(), EngineError> {
+    async fn keep_unlogged(&self, _is_patient: bool) -> Result<(), EngineError> {
         Ok(())
     }
 

@@ -554,8 +554,12 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.release_unlogged(&this.new_session().await?).await }).await
     }
 
-    async fn keep_unlogged(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.keep_unlogged().await }).await
+    async fn has_unlogged(&self) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.unlogged_tables().await.map(|all| !all.is_empty()) }).await
+    }
+
+    async fn keep_unlogged(&self, is_patient: bool) -> Result<(), EngineError> {
+        self.run(|this| async move { this.keep_unlogged(is_patient).await }).await
     }
 
     async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {

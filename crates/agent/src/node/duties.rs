@@ -71,6 +71,7 @@ duty! {
     async fn check_reachable(other: &Upstream) -> io::Result<()>;
     async fn applications() -> Result<Applications, EngineError>;
     async fn await_writes() -> Result<Option<String>, EngineError>;
+    async fn has_unlogged() -> Result<bool, EngineError>;
     async fn switchover_blocker() -> Result<Option<String>, EngineError>;
     async fn running_ddl(min_age: std::time::Duration) -> Result<Option<String>, EngineError>;
     async fn diagnose() -> Result<Vec<Finding>, EngineError>;
@@ -89,7 +90,7 @@ duty! {
     fn kill();
     fn is_stop_slow() -> bool;
     async fn stalled(limit: std::time::Duration);
-    async fn keep_unlogged() -> Result<(), EngineError>;
+    async fn keep_unlogged(is_patient: bool) -> Result<(), EngineError>;
     async fn release_unlogged() -> Result<(), EngineError>;
     async fn prepare_stop() -> Result<(), EngineError>;
     async fn stop() -> Result<(), EngineError>;

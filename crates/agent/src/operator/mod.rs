@@ -52,8 +52,8 @@ pub(crate) use settings::{judge_values, own_settings};
 pub(crate) use status::status;
 pub(crate) use survivors::{own_position, read_own_position};
 pub(crate) use switchover::{
-    await_writes, check_successor, check_switchover, reach_successor, switchover_blocker, wait_drained,
-    wait_for_successor,
+    await_writes, check_successor, check_switchover, delays_stop, has_unlogged, reach_successor,
+    switchover_blocker, wait_drained, wait_for_successor,
 };
 pub(crate) use tokens::await_revision;
 pub(crate) use verify::{start_verification, take_over_differences};

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, timeout};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{Epoch, NodeName, OperatorRequest};
+use trine_transport::CallRefused;
 
 use crate::node::Node;
 use crate::observe::check_paths_now;
@@ -154,6 +155,43 @@ pub(crate) async fn switchover_blocker(node: &Node) -> Option<String> {
             None
         }
     }
+}
+
+/// Whether the end of this primary would lose rows that are in no log. One that is late may have some.
+pub(crate) async fn has_unlogged(node: &Node) -> bool {
+    matches!(timeout(CHECK_TIMEOUT, node.engine.has_unlogged()).await, Ok(Ok(true)) | Err(_))
+}
+
+/// Whether the agent of `leaving` has to wait with its stop. A primary that loses its majority is killed, and
+/// that empties its unlogged tables. So it steps down first.
+pub(crate) async fn delays_stop(node: &Node, leaving: &NodeName) -> bool {
+    let Some(epoch) = node.serving.epoch() else { return false };
+    if node.reconciler.borrow().stepped_down == Some(epoch) {
+        return true;
+    }
+    let state = node.state();
+    if !state.is_open() || !has_unlogged(node).await {
+        return false;
+    }
+    // An agent says that it stops before it asks, so of two that stop together, one waits.
+    let others = state.voters().filter(|name| *name != leaving && *name != node.me());
+    let limit = node.clock.patient(CHECK_TIMEOUT);
+    let asked: Vec<_> =
+        others.map(|name| node.peers.call::<_, bool>(name, "node/is-stopping", &(), limit)).collect();
+    let answers = futures::future::join_all(asked).await;
+    let staying = answers.iter().filter(|answer| match answer {
+        Ok(is_stopping) => !is_stopping,
+        Err(error) => matches!(error.refusal(), Some(CallRefused::UnknownMethod(_))),
+    });
+    if staying.count() + 1 >= state.majority() {
+        return false;
+    }
+    // An agent that stops steps down by itself. Otherwise the reconciler completes the step.
+    if !node.endpoints.is_closing.load(Relaxed) && node.serving.epoch() == Some(epoch) {
+        tracing::info!(%leaving, "stepping down: the stop of that node leaves no majority");
+        node.update_reconciler(|r| (r.stepped_down, r.leading) = (Some(epoch), None));
+    }
+    true
 }
 
 /// Waits until no session of the writer or the instance endpoint has an open transaction, but not longer than

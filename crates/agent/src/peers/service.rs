@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -20,8 +21,9 @@ use crate::lease::{ReleaseRequest, RenewRequest, check_renewal, may_release};
 use crate::node::Node;
 use crate::observe::{EventsRequest, MinutesRequest, events_for_peer, minutes_for_peer};
 use crate::operator::{
-    await_revision, await_writes, check_successor, check_switchover, end_own_database, judge_values,
-    own_findings, own_position, own_settings, read_own_position, start_verification, switchover_blocker,
+    await_revision, await_writes, check_successor, check_switchover, delays_stop, end_own_database,
+    judge_values, own_findings, own_position, own_settings, read_own_position, start_verification,
+    switchover_blocker,
 };
 use crate::rotation::{secret_sets, tls_files};
 use crate::store::{accept_order, next_sample};
@@ -151,6 +153,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "node/position" => response_body(&own_position(node)),
         "node/machine" => response_body(&node.config().machine().map(|machine| &machine.id)),
         "node/report" => response_body(&crate::observe::own_report(node)),
+        "node/is-stopping" => response_body(&node.endpoints.is_closing.load(Ordering::Relaxed)),
+        "node/delays-stop" => response_body(&delays_stop(node, from).await),
         "node/read-position" => response_body(&read_own_position(node, true)),
         "node/waits-for-disk" => {
             let text: String = parse(&body)?;

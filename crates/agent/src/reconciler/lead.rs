@@ -15,7 +15,9 @@ use trine_protocol::{
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
 use crate::node::{FenceReason, Node, Replication};
-use crate::operator::{reach_successor, take_over_differences, wait_drained, wait_for_successor};
+use crate::operator::{
+    has_unlogged, reach_successor, take_over_differences, wait_drained, wait_for_successor,
+};
 
 /// How long a promotion may take. It normally takes about 0.1 s. After this time it counts as hung, and
 /// another node should lead.
@@ -196,7 +198,8 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
         ready.and(reached)?;
         let state = node.state();
         if state.switchover_spares_work() && !state.is_slow(node.me()) {
-            keep_unlogged(node).await.map_err(|e| format!("the switchover was given up: {}", e.chain()))?;
+            let kept = keep_unlogged(node, false).await;
+            kept.map_err(|e| format!("the switchover was given up: {}", e.chain()))?;
         }
         wait_for_successor(node, epoch, CATCH_UP_TIMEOUT).await
     };
@@ -218,6 +221,10 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
 /// Ends the database for a successor, releases the lease, and reports that the epoch is over. Can be started
 /// again if an earlier run was dropped.
 pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
+    if is_patient(node) && has_unlogged(node).await {
+        // The standbys need time for the log of these rows.
+        return step_down_cleanly(node, epoch).await;
+    }
     if !node.state().hands_over_without_checkpoint() {
         if node.inspection.borrow().standbys.is_empty() {
             return step_down_cleanly(node, epoch).await;
@@ -248,8 +255,19 @@ pub(super) async fn step_down_cleanly(node: &Arc<Node>, epoch: Epoch) {
         .await;
 }
 
-async fn keep_unlogged(node: &Node) -> Result<(), EngineError> {
-    let kept = timeout(node.clock.patient(STOP_TIMEOUT), node.fencing.keep_unlogged()).await;
+/// Whether a stop may take as long as it makes progress. The controller limits the time of a switchover.
+fn is_patient(node: &Node) -> bool {
+    let state = node.state();
+    state.leadership().is_some_and(|led| led.successor.is_none()) && !state.is_slow(node.me())
+}
+
+async fn keep_unlogged(node: &Node, is_patient: bool) -> Result<(), EngineError> {
+    let keep = node.fencing.keep_unlogged(is_patient);
+    let kept = if is_patient {
+        node.fencing.while_working(STOP_TIMEOUT, keep).await
+    } else {
+        timeout(node.clock.patient(STOP_TIMEOUT), keep).await.ok()
+    };
     kept.unwrap_or(Err(EngineError::Timeout("keep the rows of its unlogged tables")))
 }
 
@@ -266,7 +284,8 @@ async fn end_epoch(
         r.leading = None;
     });
     // The stop can't be refused any more. After other errors, an earlier run has begun it.
-    if let Err(error @ (EngineError::Config(_) | EngineError::Timeout(_))) = keep_unlogged(node).await {
+    let kept = keep_unlogged(node, is_patient(node)).await;
+    if let Err(error @ (EngineError::Config(_) | EngineError::Timeout(_))) = kept {
         tracing::warn!(error = error.chain(), "the next primary may lack the rows of unlogged tables");
         node.spawn_record_event(EventKind::Notification, format!("{}: {error}", node.me()), Evidence::new());
     }

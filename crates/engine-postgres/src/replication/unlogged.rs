@@ -13,12 +13,15 @@ use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Error;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, Finding};
+use trine_platform::FreeSpace;
 
 use crate::Postgres;
 use crate::session::{PgSession, literal};
 
 /// Clients wait for both rewrites, so there is a limit for all tables with their indexes.
 const MAX_MIB: i64 = 64;
+/// A stop goes beyond that limit, up to this fraction of the free space. Each rewrite takes a copy and WAL.
+const DISK_SHARE: u64 = 4;
 /// Well below the time limit of a promotion.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 const ACTION: &str = "keep the rows of its unlogged tables";
@@ -27,8 +30,10 @@ const ACTION: &str = "keep the rows of its unlogged tables";
 /// to, the smallest first. The sizes come from the files, because `pg_relation_size` waits for locks.
 const UNLOGGED: &str = "with recursive files as (select c.oid, relkind, reltoastrelid as toast, \
         concat_ws('.', current_database(), nspname, relname) as name, \
-        coalesce((pg_stat_file(pg_relation_filepath(c.oid), true)).size, 0) as size \
-        from pg_class c join pg_namespace n on n.oid = relnamespace where relpersistence = 'u'), \
+        coalesce(head.size, 0) + (select coalesce(sum((pg_stat_file(path || '.' || part, true)).size), 0) \
+            from generate_series(1, 1024) part where head.size >= 1 << 30) as size \
+        from pg_class c join pg_namespace n on n.oid = relnamespace, pg_relation_filepath(c.oid) path, \
+        pg_stat_file(path, true) head where relpersistence = 'u'), \
     kept (oid) as (select oid from files where relkind in ('r', 'S') and size > 0 and not name like any ($1) \
         union select confrelid from pg_constraint join kept on conrelid = kept.oid) \
     select c.oid::regclass::text, name, (select sum(size) from files f where f.oid in (c.oid, c.toast) \
@@ -62,9 +67,15 @@ const KEYS: &str = "select coalesce(string_agg(format('alter table %s drop const
     and conrelid::regclass::text = any ($1) and confrelid::regclass::text = any ($1) \
     and not exists (select from pg_trigger where tgconstraint = c.oid and tgenabled <> 'O')";
 
-/// The agent's changes wait for no standby: the stop sends them, or the barrier follows them.
+/// Ends the sessions that lock the tables `$1`, or that would see them empty. The stop would end them anyway.
+const END_SESSIONS: &str = "select pg_terminate_backend(pid) from pg_stat_activity \
+    where datname = current_database() and (usename <> 'trine' and backend_xmin is not null \
+    or pid in (select pid from pg_locks where relation::regclass::text = any ($1)))";
+
+/// The agent's changes wait for no standby: the stop sends them, or the barrier follows them. A long sort in
+/// memory would look like a database that hangs.
 const BEGIN: &str = "begin; set local synchronous_commit = local; set local lock_timeout = '2s'; \
-    set local session_replication_role = replica";
+    set local session_replication_role = replica; set local maintenance_work_mem = '64MB'";
 
 /// The unlogged tables of one database that are to be kept.
 pub(crate) struct UnloggedTables {
@@ -77,7 +88,7 @@ pub(crate) struct UnloggedTables {
 }
 
 impl Postgres {
-    async fn unlogged_tables(&self) -> Result<Vec<UnloggedTables>, EngineError> {
+    pub(crate) async fn unlogged_tables(&self) -> Result<Vec<UnloggedTables>, EngineError> {
         let data = self.paths.data.clone();
         let ids = blocking(move || databases_with_init_forks(&data)).await;
         let ids: Vec<u32> = ids.map_err(EngineError::io("read", &self.paths.data))?.into_iter().collect();
@@ -110,10 +121,10 @@ impl Postgres {
         Ok(all)
     }
 
-    /// The tables that a planned stop would empty, because they are too large to be kept.
+    /// The tables that are too large for a switchover.
     pub(crate) async fn oversized_tables(&self) -> Result<Vec<UnloggedTables>, EngineError> {
         let all = self.unlogged_tables().await?;
-        Ok(if are_oversized(&all) { all } else { Vec::new() })
+        Ok(if exceed(&all, MAX_MIB) { all } else { Vec::new() })
     }
 
     /// Why planned work would lose rows.
@@ -126,23 +137,37 @@ impl Postgres {
         let all = self.unlogged_tables().await?;
         let remedy = "alter table … set logged; or name them in engine.disposable_tables.";
         let names = all.iter().flat_map(|one| one.names.clone()).collect();
-        Ok(if are_oversized(&all) {
-            let why = "They are too large to be kept: switchovers are refused, and a stop of the primary's \
-                agent empties the largest.";
+        Ok(if exceed(&all, MAX_MIB) {
+            let why = "They are too large for a switchover, which is refused. A stop of the primary's agent \
+                rewrites them while clients wait.";
             Finding::warning("unlogged tables", names, why, remedy)
         } else {
             Finding::note("unlogged tables", names, "A failover empties them, as a crash does.", remedy)
         })
     }
 
-    pub(crate) async fn keep_unlogged(&self) -> Result<(), EngineError> {
-        let (all, mut room) = (self.unlogged_tables().await?, MAX_MIB << 20);
+    pub(crate) async fn keep_unlogged(&self, is_patient: bool) -> Result<(), EngineError> {
+        // The small tables are committed first, because a supervisor may not wait for the large ones.
+        let kept = self.keep_up_to(MAX_MIB, is_patient).await;
+        if kept.is_ok() || !is_patient {
+            return kept;
+        }
+        let (data, wal) = (self.paths.data.clone(), self.paths.wal());
+        let free = blocking(move || {
+            FreeSpace::at(&data).and_then(|of_data| Ok(of_data.free.min(FreeSpace::at(&wal)?.free)))
+        });
+        let free = free.await.map_err(EngineError::io("measure", &self.paths.data))?;
+        self.keep_up_to(((free / DISK_SHARE) >> 20).cast_signed(), true).await
+    }
+
+    async fn keep_up_to(&self, mib: i64, ends_sessions: bool) -> Result<(), EngineError> {
+        let (all, mut room) = (self.unlogged_tables().await?, mib << 20);
         let note = format!(
             "select format('alter role trine in database %I set trine.unlogged = %L', current_database(), \
              array_agg(oid || ' ' || relname)) from pg_class where {LISTED} or oid::regclass::text = any ($1)"
         );
-        let mut kept = match are_oversized(&all) {
-            true => Err(EngineError::Config(describe(&all, &format!("have more than {MAX_MIB} MiB")))),
+        let mut kept = match exceed(&all, mib) {
+            true => Err(EngineError::Config(describe(&all, &format!("have more than {mib} MiB")))),
             false => Ok(()),
         };
         for one in &all {
@@ -154,6 +179,9 @@ impl Postgres {
             });
             let tables: Vec<String> = fitting.map(|(table, _)| table.clone()).collect();
             let keep = async {
+                if ends_sessions {
+                    one.session.client.execute(END_SESSIONS, &[&tables]).await?;
+                }
                 let note = one.session.client.query_one(&note, &[&tables]).await?;
                 convert(&one.session, tables, "logged", note.get(0)).await
             };
@@ -232,8 +260,8 @@ async fn attempt(session: &PgSession, statements: &str) -> Result<(), Error> {
     outcome
 }
 
-fn are_oversized(all: &[UnloggedTables]) -> bool {
-    all.iter().flat_map(|one| &one.bytes).sum::<i64>() > MAX_MIB << 20
+fn exceed(all: &[UnloggedTables], mib: i64) -> bool {
+    all.iter().flat_map(|one| &one.bytes).sum::<i64>() > mib << 20
 }
 
 fn describe(all: &[UnloggedTables], why: &str) -> String {

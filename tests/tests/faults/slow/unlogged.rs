@@ -1,9 +1,9 @@
 //! PostgreSQL's unlogged tables in planned work.
 
-use anyhow::ensure;
+use anyhow::{Result, ensure};
 use rustix::process::Signal;
 use trine_tests::process::Process;
-use trine_tests::{Options, scenario, wait_until};
+use trine_tests::{Cluster, Options, scenario, wait_until};
 
 use super::sessions::client::{LONG, Session, WRITER};
 use super::sessions::{in_turn, switch_over};
@@ -13,6 +13,12 @@ const STATE: &str = "select concat_ws(' ', (select count(*) from cache join uses
     (select last_value from cache_id_seq), \
     (select count(*) from hen, egg, pg_constraint where conname in ('hen_id_fkey', 'egg_id_fkey')), \
     (select count(*) from pg_class where relpersistence = 'u' and relkind <> 'i' and relkind <> 't'))";
+
+fn stop(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
+    let agents = nodes.iter().map(|node| cluster.agent(node)).collect::<Result<Vec<_>>>()?;
+    agents.iter().try_for_each(|agent| cluster.signal(*agent, Signal::TERM))?;
+    wait_until("the agents to end", LONG, || Ok(!agents.iter().any(|agent| Process::alive(*agent))))
+}
 
 #[test]
 fn planned_work_keeps_unlogged_rows_or_is_refused() {
@@ -36,10 +42,8 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         ensure!(session.run(STATE)? == before, "after a change of settings");
 
         let primary = cluster.wait_healthy()?.primary.unwrap();
-        let (agent, mut session) =
-            (cluster.agent(&primary)?, Session::open(cluster, in_turn(cluster)?[2], WRITER)?);
-        cluster.signal(agent, Signal::TERM)?;
-        wait_until("the agent to end", LONG, || Ok(!Process::alive(agent)))?;
+        let mut session = Session::open(cluster, in_turn(cluster)?[2], WRITER)?;
+        stop(cluster, &[&primary])?;
         ensure!(session.run(STATE)? == before, "after the stop of an agent");
         cluster.start_node(&primary)?;
 
@@ -51,6 +55,20 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
         let refused = cluster.trine(&["switchover"])?;
         let said = String::from_utf8_lossy(&refused.stderr);
         ensure!(!refused.status.success() && said.contains("app.public.large"), "{said}");
+
+        // The primary alone, the whole cluster with the primary last, and the whole cluster at once.
+        let orders: [&[&[usize]]; 3] = [&[&[0]], &[&[1], &[2], &[0]], &[&[0, 1, 2]]];
+        for turns in orders {
+            let nodes = in_turn(cluster)?;
+            for together in turns {
+                stop(cluster, &together.iter().map(|index| nodes[*index]).collect::<Vec<_>>())?;
+            }
+            turns.concat().into_iter().try_for_each(|index| cluster.start_node(nodes[index]))?;
+            cluster.wait_healthy()?;
+            session = Session::open(cluster, last, WRITER)?;
+            ensure!(session.run("select count(*) from large")? == "70", "after the stops {turns:?}");
+            ensure!(session.run(STATE)? == "1000 1000 2 7", "after the stops {turns:?}");
+        }
         cluster.trine_ok(&["set", "engine.disposable_tables=[\"app.*.large\"]", "--yes"])?;
         switch_over(cluster)?;
         ensure!(session.run("select count(*) from large")? == "0");
