@@ -44,6 +44,8 @@ impl Postgres {
             if standby.is_none() && !is_lost {
                 // An alarm that never ends would hide the next one.
                 lasting.get_or_insert_with(|| text.clone());
+                // A plain restart would keep the slot, so no standby takes over in planned work.
+                seen.lacking_slots.extend(seen.standbys.keys().map(|node| (node.clone(), text.clone())));
             } else if now.since(*since.entry(slot).or_insert(now)) >= ALARM_AFTER {
                 seen.alarm.get_or_insert_with(|| text.clone());
             }
@@ -81,7 +83,7 @@ impl Postgres {
             if is_lost {
                 add("is invalid: drop it, and start its consumer again", None);
             } else if level != Decoding::WithCopies {
-                add("ends with this primary: upgrade to PostgreSQL 17.5 or later", None);
+                add("ends with this primary: upgrade to PostgreSQL 17.5 or later, or drop it", None);
             } else if slot.two_phase && !reports.is_empty() {
                 add("ends with this primary: create it without two_phase", None);
             } else {

@@ -20,7 +20,10 @@ fn an_older_version_says_that_its_slots_end() {
     scenario("logical-old", &Options::local().set("engine.parameters.wal_level=logical"), |s| {
         on_primary(&s.cluster, CREATE)?;
         wait_event(&s.cluster, &["slot s (database app)", "upgrade to PostgreSQL 17.5"], SOON)?;
-        s.cluster.trine_ok(&["switchover"])?;
+        let refused = s.cluster.trine(&["switchover", "--timeout", "1"])?;
+        let said = String::from_utf8_lossy(&refused.stderr);
+        ensure!(!refused.status.success() && said.contains("17.5"), "{said}");
+        s.cluster.trine_ok(&["switchover", "--force"])?;
         wait_event(&s.cluster, &["slot s of the database app was dropped"], SOON).map(drop)
     });
 }
