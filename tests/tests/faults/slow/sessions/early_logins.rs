@@ -14,6 +14,11 @@ use crate::sync_rules::freeze_receivers;
 const PER_ENDPOINT: usize = 50;
 const BACKENDS: &str = "from pg_stat_activity where usename = 'app'";
 
+/// Like most such triggers, it does nothing on a standby.
+const LOGIN_TRIGGER: &str = "create function public.refuse() returns event_trigger language plpgsql as $$ \
+    begin if session_user = 'app' and not pg_is_in_recovery() then raise 'closed'; end if; end $$; \
+    create event trigger refuse on login execute function public.refuse()";
+
 /// A session that has a number both in a setting and in a prepared statement.
 struct Marked {
     session: Session,
@@ -55,13 +60,17 @@ fn sessions_keep_the_backends_of_their_early_logins() {
 
 #[test]
 fn idle_sessions_leave_early_and_do_not_outlast_the_right_to_log_in() {
-    scenario("early-locked", &Options::network(), |s| {
+    let options = Options::network().set("engine.bin_dir=/var/cache/trine-postgresql-17/bin");
+    scenario("early-locked", &options, |s| {
         let stored = "select rolpassword from pg_authid where rolname = 'app'";
         let hash = s.cluster.sql(&s.cluster.primary()?, "app")?.value(stored)?;
-        for lock in ["nologin", "password 'another'", "connection limit 0"] {
-            let left = sessions_left_after(&s.cluster, &format!("alter role app {lock}"))?;
+        let of_role = ["nologin", "password 'another'", "connection limit 0"];
+        let of_role = of_role.map(|lock| format!("alter role app {lock}"));
+        for lock in of_role.iter().map(String::as_str).chain([LOGIN_TRIGGER]) {
+            let left = sessions_left_after(&s.cluster, lock)?;
             let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
             superuser.rows(&format!("alter role app login connection limit -1 password '{hash}'"))?;
+            superuser.rows("drop function if exists public.refuse cascade")?;
             ensure!(left == 0, "{left} sessions have reached the new primary despite {lock}");
             s.cluster.wait_healthy()?;
         }
