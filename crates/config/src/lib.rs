@@ -334,7 +334,11 @@ impl EndpointConfig {
             hold_timeout: self.hold,
             require_tls: matches!(self.tls, ClientTls::Remote | ClientTls::Require),
             exempts_loopback: self.tls == ClientTls::Remote,
-            begins_as_postgres: self.scheme == Some(TlsScheme::Postgres),
+            begins_as: match self.scheme {
+                Some(TlsScheme::Postgres) => WireProtocol::Postgres,
+                Some(TlsScheme::MySql) => WireProtocol::MySql,
+                _ => WireProtocol::Raw,
+            },
             proxies: self.proxies.clone(),
             ..EndpointLimits::default()
         }

@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 
+use crate::WireProtocol;
+
 /// The limits of one endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EndpointLimits {
@@ -40,8 +42,8 @@ pub struct EndpointLimits {
     pub require_tls: bool,
     /// Whether [`Self::require_tls`] leaves out the clients on this machine's loopback.
     pub exempts_loopback: bool,
-    /// Whether the clients of an unknown protocol ask for TLS as those of PostgreSQL do.
-    pub begins_as_postgres: bool,
+    /// The protocol in which the clients of a [`WireProtocol::Raw`] endpoint ask for TLS.
+    pub begins_as: WireProtocol,
     /// The networks of the proxies. Connections from there must begin with a PROXY header (version 1 or 2),
     /// which contains the client's address.
     pub proxies: Vec<IpNet>,
@@ -61,7 +63,7 @@ impl Default for EndpointLimits {
             response_timeout: Duration::from_secs(20),
             require_tls: false,
             exempts_loopback: false,
-            begins_as_postgres: false,
+            begins_as: WireProtocol::Raw,
             proxies: Vec::new(),
         }
     }

@@ -96,6 +96,8 @@ pub(crate) struct Relay<'a> {
     pub(crate) origin: ClientOrigin,
     /// The tracker has recorded what a move needs.
     pub(crate) is_followed: bool,
+    /// The session is a raw one after its login.
+    pub(crate) tracks_only_login: bool,
     /// When the client has last sent bytes after its login.
     last_request: Option<Instant>,
     half_closed: Duration,
@@ -156,6 +158,7 @@ impl<'a> Relay<'a> {
             dump_step: None,
             origin: ClientOrigin::default(),
             is_followed: false,
+            tracks_only_login: false,
             last_request: None,
             half_closed,
             timer: None,
@@ -432,6 +435,7 @@ impl<'a> Relay<'a> {
                     return Err(Event::End(SessionEnd::Refused(refusal)));
                 }
             }
+            self.tracker.take_if(|t| self.tracks_only_login && t.state().is_authenticated);
             self.drop_lost_tracker();
         }
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {

@@ -119,14 +119,19 @@ pub(crate) async fn serve(
 
 /// The protocol in which a connection begins.
 fn opening_protocol(shared: &EndpointContext) -> WireProtocol {
-    let may_ask_for_tls = shared.limits().begins_as_postgres && shared.tls.is_some();
-    if may_ask_for_tls { WireProtocol::Postgres } else { shared.wire }
+    let may_ask_for_tls = shared.wire == WireProtocol::Raw && shared.tls.is_some();
+    if may_ask_for_tls { shared.limits().begins_as } else { shared.wire }
+}
+
+/// The protocol in which the endpoint reads a login. In MySQL's, the request for TLS is a part of the login.
+fn login_protocol(shared: &EndpointContext) -> WireProtocol {
+    if opening_protocol(shared) == WireProtocol::MySql { WireProtocol::MySql } else { shared.wire }
 }
 
 /// Checks the startup packet of a PostgreSQL client. Returns the error message if the client is refused.
 /// MySQL clients send their account later.
 fn refusal(shared: &EndpointContext, lacks_tls: bool, received: &[u8]) -> Option<TerminationMessage> {
-    match shared.wire {
+    match login_protocol(shared) {
         WireProtocol::Postgres if postgres::is_reserved(received) => Some(session_end::reserved()),
         WireProtocol::Postgres if postgres::has_line_break(received) => Some(session_end::line_break()),
         WireProtocol::Postgres | WireProtocol::Raw if lacks_tls => Some(unencrypted::of_postgres()),
@@ -178,7 +183,7 @@ async fn session(
     from: SocketAddr,
     must_encrypt: bool,
 ) {
-    let mut routes = shared.routes.clone();
+    let (mut routes, wire) = (shared.routes.clone(), login_protocol(shared));
     let deadline = shared.clock.now() + shared.hold_timeout();
     let (mut failed, mut failure) = (0, None);
     let mut turn_wait_left = shared.limits().login_timeout;
@@ -225,7 +230,7 @@ async fn session(
         };
         failed = waiting.failed;
         let login = shared.add_login(from.ip());
-        let is_raw = shared.wire == WireProtocol::Raw;
+        let is_raw = wire == WireProtocol::Raw;
         let may_begin_tls = is_raw && shared.tls.is_some() && !client.is_encrypted();
         if may_begin_tls && begins_tls(&received) {
             drop(connection);
@@ -246,11 +251,11 @@ async fn session(
                 || number.is_some()
                 || shared.dialer.node_index().is_none());
         let mut session_monitor = shared.monitor(&routes, route, target, backend.permit);
-        if shared.wire == WireProtocol::MySql && !received.is_empty() {
+        if wire == WireProtocol::MySql && !received.is_empty() {
             // The client has sent bytes before the server's greeting. They are read after the greeting.
             client = Conn::Boxed(Box::new(PrefixedStream::new(std::mem::take(&mut received), client)));
         }
-        let outcome = match shared.wire {
+        let outcome = match wire {
             WireProtocol::MySql => {
                 let number = number.as_ref().map(|own| own.number);
                 let mysql_login =
@@ -274,18 +279,23 @@ async fn session(
             LoginOutcome::Session { client: is, mut received, mut tracker, is_greeted } => {
                 client = is;
                 // Requests that have come with the login must wait like any. MySQL's tracker holds them.
-                let login_length = match (shared.wire, received.first_chunk()) {
+                let login_length = match (wire, received.first_chunk()) {
                     _ if !shared.dialer.reads_strongly() => usize::MAX,
                     (WireProtocol::Postgres, Some(length)) => u32::from_be_bytes(*length) as usize,
                     (WireProtocol::Raw, _) => 0,
                     _ => usize::MAX,
                 };
                 let requests = received.split_off(login_length.min(received.len()));
-                tracker.iter_mut().filter(|_| is_followed).for_each(Tracker::follow_state);
+                let tracks_only_login = wire != shared.wire;
+                tracker
+                    .iter_mut()
+                    .filter(|_| is_followed && !tracks_only_login)
+                    .for_each(Tracker::follow_state);
                 let (half_closed, counters) = (shared.limits().half_closed_timeout, &shared.counters);
                 let limit = (!is_raw).then_some(shared.clock.patient(shared.limits().login_timeout));
                 let mut relay =
                     Relay::new(&mut client, server, received, tracker, half_closed, busy, counters);
+                relay.tracks_only_login = tracks_only_login;
                 relay.hold_bytes(&requests);
                 if may_begin_tls {
                     relay.offer_tls();
@@ -312,7 +322,7 @@ async fn session(
             }
             LoginOutcome::NotStarted(is, ended) => {
                 client = is;
-                (ended, true, Tracker::new(shared.wire).map(|t| t.state()), true)
+                (ended, true, Tracker::new(wire).map(|t| t.state()), true)
             }
             LoginOutcome::Ended(is, ended, state) => {
                 client = is;

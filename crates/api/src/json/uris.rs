@@ -69,13 +69,12 @@ impl TlsScheme {
         })
     }
 
-    /// The scheme of a URI in the description of a volume. `None` also for MySQL, whose clients ask for TLS
-    /// within a protocol that a volume's endpoint does not read, and if the database does TLS itself.
+    /// The scheme of a URI in the description of a volume. `None` also if the database does TLS itself.
     #[must_use]
     pub fn of_volume(uri: &str) -> Option<Self> {
         let has_own = ["rediss:", "https:"].iter().any(|scheme| uri.starts_with(scheme))
             || uri.split(['?', '&']).skip(1).any(|pair| pair.starts_with("ssl") || pair.starts_with("tls"));
-        Self::of(uri).filter(|scheme| *scheme != Self::MySql && !has_own)
+        Self::of(uri).filter(|_| !has_own)
     }
 
     fn encrypt(uri: &str, ca: Option<&str>) -> String {
@@ -260,6 +259,7 @@ mod tests {
     fn each_scheme_gets_tls_once_and_keeps_its_parameters() {
         for (plain, verified) in [
             ("postgresql://a/app?x=1", "postgresql://a/app?x=1&sslmode=verify-full&sslrootcert=%2Fca"),
+            ("mysql://a/app", "mysql://a/app?ssl-mode=VERIFY_IDENTITY&ssl-ca=%2Fca"),
             ("redis://a:1", "rediss://a:1?ssl_ca_certs=%2Fca"),
             ("mongodb://a/app?x=1", "mongodb://a/app?x=1&tls=true&tlsCAFile=%2Fca"),
             ("http://a/", "https://a/"),

@@ -61,11 +61,20 @@ fn postgres_on_a_volume_requires_it() -> Result<()> {
     check_postgres(TestDatabase::Volume("postgres"))
 }
 
-#[test]
-fn mariadb_requires_it() -> Result<()> {
+fn check_mariadb(database: TestDatabase) -> Result<()> {
     let printed = r#"login=${URI%@*}; mariadb -h $NODE -P 6432 -u app -p${login##*:} --ssl-ca=$CA \
         --ssl-verify-server-cert -Ne 'select 6 * 7'"#;
-    check(TestDatabase::Mariadb, "mariadb --skip-ssl -h $NODE -P 6432 -u app", "--ssl-ca", printed)
+    check(database, "mariadb --skip-ssl -h $NODE -P 6432 -u app", "--ssl-ca", printed)
+}
+
+#[test]
+fn mariadb_requires_it() -> Result<()> {
+    check_mariadb(TestDatabase::Mariadb)
+}
+
+#[test]
+fn mariadb_on_a_volume_requires_it() -> Result<()> {
+    check_mariadb(TestDatabase::Volume("mariadb"))
 }
 
 #[test]

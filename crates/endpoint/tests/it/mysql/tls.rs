@@ -6,7 +6,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
-use trine_endpoint::{EndpointLimits, Route, Target};
+use trine_endpoint::{EndpointLimits, Route, Target, WireProtocol};
 use trine_protocol::Epoch;
 
 use super::{READABLE, error, greeting_with, n2, ok, packet, query, response, setup};
@@ -83,6 +83,31 @@ async fn the_database_sees_a_session_without_tls() {
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
     assert_eq!(rest, b"");
+}
+
+#[tokio::test]
+async fn a_raw_endpoint_reads_only_the_login() {
+    let (tls, roots) = certificate();
+    let limits = EndpointLimits { begins_as: WireProtocol::MySql, require_tls: true, ..setup().limits };
+    let raw = Setup { wire: WireProtocol::Raw, tls: Some(tls), limits, ..setup() };
+    let env = raw.run(Route::local(Epoch(1))).await;
+    let db = env.database(Target::Local).await;
+    let (mut client, mut server) = greeted(&env, &db).await;
+    client.send(&response(0)).await;
+    server.expect_gone().await;
+
+    let (client, mut server) = greeted(&env, &db).await;
+    let mut client = encrypted(client, roots).await;
+    let mut said = response(SSL);
+    said[3] = 2;
+    client.write_all(&said).await.unwrap();
+    server.expect(&marked()).await;
+    server.send(&ok(2, 2)).await;
+    expect(&mut client, &ok(3, 2)).await;
+    client.write_all(b"no packet").await.unwrap();
+    server.expect(b"no packet").await;
+    server.send(b"nor this").await;
+    expect(&mut client, b"nor this").await;
 }
 
 /// The endpoint lowers the sequence numbers during the login. So number 1 would begin a command.
