@@ -196,6 +196,11 @@ async fn redis_keeps_what_it_acknowledged_and_wants_its_password() {
     instance.start().await.unwrap();
     assert!(say("SET a 1\r\nQUIT\r\n".into()).await.contains("NOAUTH"));
     assert_eq!(say(format!("AUTH {PASSWORD}\r\nSET a 1\r\nQUIT\r\n")).await, "+OK\r\n+OK\r\n+OK\r\n");
+    // The next start would undo them.
+    for save in ["CONFIG REWRITE", "ACL SAVE"] {
+        let said = say(format!("AUTH {PASSWORD}\r\n{save}\r\nQUIT\r\n")).await;
+        assert!(said.contains("-ERR"), "{save}: {said}");
+    }
     instance.kill();
     wait_stopped(&instance).await;
     instance.start().await.unwrap();
