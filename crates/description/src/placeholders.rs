@@ -30,6 +30,8 @@ pub struct Placeholders {
     pub user: String,
     /// `{password}`: the password of the clients' user.
     pub password: String,
+    /// `{system_user}`: the user that runs the database. It is set when a description is resolved.
+    pub system_user: String,
     /// The names of the cluster and of the node. Containers are labelled with them.
     pub names: (String, String),
 }
@@ -53,6 +55,7 @@ impl Placeholders {
             port,
             user: "app".to_owned(),
             password: password.to_owned(),
+            system_user: String::new(),
             names: Default::default(),
         }
     }
@@ -75,6 +78,7 @@ impl Placeholders {
             Placeholder::Password => self.password.clone(),
             Placeholder::PasswordScram => password_hash::scram(&self.password),
             Placeholder::PasswordNative => password_hash::native(&self.password),
+            Placeholder::SystemUser => self.system_user.clone(),
             // These two occur only in URIs, which are not resolved here.
             Placeholder::Host | Placeholder::Hosts => String::new(),
         }

@@ -43,6 +43,8 @@ impl DatabaseDescription {
             (user, default) => Account::find(user.as_deref(), default.as_deref(), "database.user")
                 .map_err(|e| self.with_package(e))?,
         };
+        let in_image = self.default_user.clone().filter(|_| image.is_some());
+        placeholders.system_user = in_image.unwrap_or_else(|| account.login_name());
         self.plain_password(&placeholders)?;
         let folders = program::folders(&self.path, &account);
         let container =

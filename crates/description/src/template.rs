@@ -27,6 +27,8 @@ pub(super) enum Placeholder {
     PasswordScram,
     /// This password as MariaDB stores it.
     PasswordNative,
+    /// The name of the operating system's user that runs the database.
+    SystemUser,
     /// The address of one node. Only allowed in `uri`.
     Host,
     /// The addresses of all nodes with the endpoint's port, separated by commas. Only allowed in `uri`.
@@ -34,7 +36,7 @@ pub(super) enum Placeholder {
 }
 
 impl Placeholder {
-    const ALL: [Self; 12] = [
+    const ALL: [Self; 13] = [
         Self::Data,
         Self::Dir,
         Self::Run,
@@ -45,6 +47,7 @@ impl Placeholder {
         Self::Password,
         Self::PasswordScram,
         Self::PasswordNative,
+        Self::SystemUser,
         Self::Host,
         Self::Hosts,
     ];
@@ -61,6 +64,7 @@ impl Placeholder {
             Self::Password => "password",
             Self::PasswordScram => "password_scram",
             Self::PasswordNative => "password_native",
+            Self::SystemUser => "system_user",
             Self::Host => "host",
             Self::Hosts => "hosts",
         }

@@ -43,8 +43,10 @@ pub(super) fn shell(config: &Config, given: &[OsString]) -> CliResult<Shell> {
         Some("mariadb") => {
             let mut socket = OsString::from("--socket=");
             socket.push(file("mariadbd.sock"));
-            let user = format!("--user={}", config.database_user().unwrap_or("mysql"));
-            ("mariadb", vec!["--no-defaults".into(), socket, user.into()], Vec::new())
+            // The shell logs in with the name of its system user. In a container, this user has another name.
+            let mut args = vec!["--no-defaults".into(), socket];
+            args.extend(config.database_user().is_none().then(|| OsString::from("--user=mysql")));
+            ("mariadb", args, Vec::new())
         }
         Some("redis") => {
             ("redis-cli", vec!["-s".into(), file("redis.sock")], vec![("REDISCLI_AUTH", password()?)])

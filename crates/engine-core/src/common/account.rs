@@ -86,6 +86,14 @@ impl Account {
         }
     }
 
+    /// The name by which the system knows this user, or the number if there is none.
+    pub fn login_name(&self) -> String {
+        let number = self.uid.to_string();
+        let output = Command::new("id").args(["-nu", "--", &number]).output();
+        let found = output.ok().filter(|output| output.status.success());
+        found.map_or(number, |output| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+
     /// Whether this user is another user than the agent's.
     pub fn is_other(&self) -> bool {
         !self.is_agent

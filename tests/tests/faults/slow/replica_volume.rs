@@ -1,7 +1,6 @@
 //! Read replicas of real clusters on a replicated volume.
 
 use std::fs;
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -195,7 +194,7 @@ fn statement(replica: &TestReplica<'_>, cluster: &Cluster, uri: &str, text: &str
 }
 
 /// The replica of a preset shows new rows, and refuses each write, also in these other forms. MariaDB's
-/// root runs `setup` on the cluster.
+/// superuser runs `setup` on the cluster.
 fn follows(preset: &'static str, setup: Option<&str>, writes: &[&str]) -> Result<()> {
     let _lock = lock_machine()?;
     let store = TestStore::create("v-preset")?;
@@ -204,8 +203,9 @@ fn follows(preset: &'static str, setup: Option<&str>, writes: &[&str]) -> Result
     let writer = cluster.writer_at(&["n1"])?;
     statement(&replica, &cluster, &writer, "create table t (v int)")?;
     if let Some(setup) = setup {
-        let socket = cluster.node(&cluster.primary()?).dir.join("run/db/mariadbd.sock");
-        namespace::run(Command::new("mariadb").args(["--no-defaults", "-e", setup, "-S"]).arg(socket))?;
+        namespace::run(
+            cluster.command().args(["sql", "--dir"]).arg(cluster.dir()).args(["--", "-e", setup]),
+        )?;
     }
     wait_restorable(&cluster)?;
     replica.start()?;
