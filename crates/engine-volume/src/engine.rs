@@ -416,3 +416,79 @@ impl Engine for VolumeEngine {
         neighbours.open(&other.node, PeerRequest::Nothing).await.map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering::SeqCst;
+    use std::time::Duration;
+
+    use trine_description::{DatabaseTable, Placeholders};
+    use trine_engine_core::guard::GuardCommand;
+    use trine_platform::BootClock;
+    use trine_volume::VolumeSettings;
+
+    use super::*;
+    use crate::log_receiver::LogReceiver;
+
+    /// A primary that counts the connections, and closes them.
+    #[derive(Debug, Default)]
+    struct Primary(AtomicUsize);
+
+    #[async_trait]
+    impl PeerConnector for Primary {
+        async fn open(&self, _: &NodeName, _: PeerRequest) -> io::Result<BoxStream> {
+            self.0.fetch_add(1, SeqCst);
+            Ok(Box::new(tokio::io::duplex(1).0))
+        }
+    }
+
+    fn standby(dir: &Path) -> VolumeEngine {
+        let user = if rustix::process::geteuid().is_root() { "user = 'nobody'" } else { "" };
+        let table: DatabaseTable = toml::from_str(&format!("command = 'false'\n{user}")).unwrap();
+        let placeholders = Placeholders::new(dir, "127.0.0.1".parse().unwrap(), 1, "password");
+        let config = VolumeConfig {
+            me: "n1".parse().unwrap(),
+            dir: dir.to_owned(),
+            spec: table.check().unwrap().complete().unwrap().resolve(placeholders).unwrap(),
+            settings: VolumeSettings::default(),
+            verify_every: None,
+            guard: GuardCommand { program: "false".into(), args: Vec::new() },
+            identity: 7,
+        };
+        VolumeEngine::open(config, Arc::new(BootClock)).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_standby_that_was_killed_while_it_began_to_follow_connects_again() {
+        let (dir, primary) = (tempfile::tempdir().unwrap(), Arc::new(Primary::default()));
+        let engine = standby(dir.path());
+        engine.set_peers(primary.clone());
+        let state = &engine.inner;
+        state.bootstrap().unwrap();
+        state.start().await.unwrap();
+        let old = state.volume().unwrap();
+        let history = own_history(&old);
+        let upstream = Upstream { node: "n2".parse().unwrap(), address: "127.0.0.1:1".parse().unwrap() };
+
+        // The kill overtakes `follow`, which then starts a receiver for the closed volume.
+        state.close_volume(&old, None, "killed").await;
+        let node = upstream.node.clone();
+        let mut late =
+            LogReceiver::start(&state.log_threads, old, primary.clone(), node, history.epoch).unwrap();
+        while late.flow.changed().await.is_ok() {}
+        *state.log_receiver.lock().await = Some(late);
+
+        state.start().await.unwrap();
+        let before = primary.0.load(SeqCst);
+        let connected = async {
+            while primary.0.load(SeqCst) == before {
+                assert!(matches!(state.follow(&upstream, &history).await, Ok(FollowOutcome::Connecting)));
+                tokio::time::sleep(Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), connected).await.unwrap();
+        state.close_volume(&state.volume().unwrap(), None, "done").await;
+    }
+}
