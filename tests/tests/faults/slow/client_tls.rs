@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use trine_api::{DrillReport, DrillStepResult};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::namespace::run;
@@ -37,11 +38,17 @@ fn check(database: TestDatabase, plain: &str, remedy: &str, printed: &str) -> Re
         // With an operator's token, the drill's clients run in an agent.
         let token = cluster.trine_ok(&["token", "create", "drills", "--role", "operator"])?;
         let mut drill = cluster.command();
-        drill.args(["drill", "--primary", "--yes", "--api", &cluster.node("n2").address, "--ca"]).arg(ca);
+        drill
+            .args(["drill", "--json", "--primary", "--yes", "--api", &cluster.node("n2").address, "--ca"])
+            .arg(ca);
         let ended = drill.env("TRINE_TOKEN", token.trim()).output()?;
-        // A busy machine may miss the aim for the pauses, which an agent's drill can't be given.
-        let is_only_late = String::from_utf8_lossy(&ended.stderr).contains("the aim is");
-        ensure!(ended.status.success() || is_only_late, "{ended:?}");
+        // An agent's drill takes no --aim, so this is its verdict with an aim that a busy machine can meet.
+        let report: DrillReport =
+            serde_json::from_slice(&ended.stdout).with_context(|| format!("{ended:?}"))?;
+        let good = report.steps.iter().filter(|step| step.repaired_s.is_some() && step.pause_s <= 60.0);
+        ensure!(good.count() == 3 && report.under_way.is_none() && report.problems.is_empty(), "{ended:?}");
+        ensure!(report.verified.is_some_and(|rows| rows.acknowledged > 0 && rows.lost == 0), "{ended:?}");
+        ensure!(ended.status.success() == report.steps.iter().all(DrillStepResult::is_good), "{ended:?}");
         Ok(())
     })
 }
