@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use trine_protocol::{SiteClaim, Values};
+use trine_protocol::{Position, SiteClaim, Values};
 
 use crate::{RetentionPolicy, Store, StoreError};
 
@@ -89,6 +89,7 @@ pub struct SiteChain {
 }
 
 /// What a following site tells the holder. A holder that reads this would read that site's claim, too.
+/// A replaced cluster answers the restore in the same way.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SiteVisit {
@@ -100,6 +101,12 @@ pub struct SiteVisit {
     pub is_released: bool,
     /// Its settings.
     pub settings: Values,
+    /// Whether the claim is that of a restore, and this cluster is about to ship the rest of its log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replaced: bool,
+    /// Where that log has ended. The store has it up to there, and no later commit is acknowledged.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<Position>,
 }
 
 impl Store {
@@ -277,15 +284,24 @@ impl Store {
         Ok(visits)
     }
 
+    /// What the replaced cluster has answered, if the newest claim is that of a restore.
+    ///
+    /// # Errors
+    /// This claim is damaged, or the storage fails.
+    pub async fn answer_to_restore(&self) -> Result<Option<SiteVisit>, StoreError> {
+        let term = self.newest_site_claim(None).await?.map(|newest| newest.claim.term);
+        let mut visits = self.site_visits().await?.into_values().filter_map(|(_, visit)| visit);
+        Ok(visits.find(|visit| visit.is_replaced && Some(visit.term) == term))
+    }
+
     /// Makes `visit` the newest one of this cluster.
     ///
     /// # Errors
     /// The storage fails.
     pub async fn add_site_visit(&self, cluster_id: &str, visit: &SiteVisit) -> Result<(), StoreError> {
         let (number, newest) = self.site_visits().await?.remove(cluster_id).unwrap_or_default();
-        if newest.is_some_and(|newest| {
-            newest == *visit || (newest.term, newest.is_released) > (visit.term, visit.is_released)
-        }) {
+        let progress = |visit: &SiteVisit| (visit.term, visit.is_released, visit.end);
+        if newest.is_some_and(|newest| newest == *visit || progress(&newest) > progress(visit)) {
             return Ok(());
         }
         self.create_json(&visit_name(cluster_id, number + 1), visit).await

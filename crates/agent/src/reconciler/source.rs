@@ -99,6 +99,9 @@ pub(super) async fn divert(
     });
     if site.stage == SiteStage::Replaced {
         node.last_streaming.send_replace(None);
+        if site.by_restore {
+            examine_end(node, &site).await;
+        }
         return Ok(None);
     }
     if !is_checked {
@@ -245,7 +248,7 @@ pub(super) fn replace_other_data(node: &Node, error: ReconcileError) -> Result<O
     }
 }
 
-/// In a demotion: reports whether the position of the sealed copy stands for all that it has.
+/// In a demotion or a replacement: reports whether the sealed copy's position stands for all that it has.
 async fn examine_end(node: &Node, site: &Site) {
     let sealed =
         node.reconciler.borrow().sealed.filter(|(epoch, _)| *epoch > site.epoch).and_then(|(_, end)| end);

@@ -10,7 +10,7 @@ use trine_store::{LogTail, SiteAccess, SiteVisit, Store, StoreError, StoredClaim
 use super::Effects;
 use super::chain::{Chain, failed};
 use super::settings::own_settings;
-use super::visits::{name_heirs, visit};
+use super::visits::{add_visit, name_heirs, visit};
 use crate::node::Core;
 
 /// The time between two listings of the claims, and of the other series.
@@ -80,6 +80,9 @@ async fn look(
         }
         _ if chain.unreadable.is_some() => {}
         None if site.stage == SiteStage::Demoting => release(node, effects, site, &chain).await?,
+        None if chain.claim().is_some_and(|newest| site.owes_log_to(newest)) => {
+            answer_restore(node, effects, site, &chain, visited).await?;
+        }
         None if site.stage == SiteStage::Following => {
             visit(node, site, &chain, visited).await?;
             name_heirs(node, site, &chain).await?;
@@ -89,10 +92,10 @@ async fn look(
     chain.unreadable.map_or(Ok(()), Err)
 }
 
-/// If this node's copy could be elected: ships the rest of its log, and releases the term.
-async fn release(node: &Arc<Core>, effects: &dyn Effects, site: &Site, chain: &Chain) -> Result<(), String> {
+/// The end of the log after the last primary has stopped, if this node's copy could be elected.
+fn last_position(node: &Core, effects: &dyn Effects, site: &Site) -> Option<Position> {
     let (state, view) = (node.state(), node.cluster_view.borrow().clone());
-    let ElectionResult::Elect { position, .. } = elect(&state, &view.node_reports()) else { return Ok(()) };
+    let ElectionResult::Elect { position, .. } = elect(&state, &view.node_reports()) else { return None };
     // Any of the furthest copies may have changes that no position shows.
     let furthest = view
         .reports
@@ -102,10 +105,40 @@ async fn release(node: &Arc<Core>, effects: &dyn Effects, site: &Site, chain: &C
         furthest.filter_map(|full| full.site.as_ref()).filter(|report| report.checked.is_some());
     let is_due = examined.all(|report| report.reached == Some((site.term, position)))
         && effects.is_sealed_at(state.epoch, position);
-    let Some(newest) = chain.newest.as_ref().filter(|_| is_due) else { return Ok(()) };
+    is_due.then_some(position)
+}
+
+/// Tells a restore that this cluster is alive. If this node's copy could be elected: ships the rest of its
+/// log, and says where it ends.
+async fn answer_restore(
+    node: &Arc<Core>,
+    effects: &dyn Effects,
+    site: &Site,
+    chain: &Chain,
+    last: &mut Option<SiteVisit>,
+) -> Result<(), String> {
+    if last.as_ref().is_some_and(|last| last.term == site.term && last.end.is_some()) {
+        return Ok(());
+    }
+    let checked = node.site.report.borrow().checked.unwrap_or(0);
+    let end = last_position(node, effects, site).filter(|end| !site.has_foreign_epochs(checked, end.epoch));
+    let mut answer = SiteVisit::default();
+    (answer.cluster, answer.term, answer.is_replaced) = (node.state().cluster.clone(), site.term, true);
+    add_visit(site, chain, answer.clone(), last).await?;
+    let Some(end) = end else { return Ok(()) };
+    crate::store::ship_last_log(node, &chain.store, end).await?;
+    answer.end = Some(end);
+    add_visit(site, chain, answer, last).await
+}
+
+/// If this node's copy could be elected: ships the rest of its log, and releases the term.
+async fn release(node: &Arc<Core>, effects: &dyn Effects, site: &Site, chain: &Chain) -> Result<(), String> {
+    let found = chain.newest.as_ref().zip(last_position(node, effects, site));
+    let Some((newest, position)) = found else { return Ok(()) };
     let Some(release) = site.release(&newest.claim, position) else { return Ok(()) };
     let stored = node.store.order.borrow().as_ref().and_then(|order| order.stored);
-    crate::store::ship_last_log(node, &chain.store, position).await?;
+    let shipped = crate::store::ship_last_log(node, &chain.store, position).await;
+    shipped.map_err(|why| format!("{why}. `trine promote` calls the demotion off"))?;
     if !is_whole(&chain.store, stored, position).await.map_err(|error| failed(&error))? {
         let why =
             "no other site could replay the store's newest log: demote again after the next base backup";

@@ -19,6 +19,16 @@ pub(crate) async fn visit(
     let mut visit = SiteVisit::default();
     (visit.cluster, visit.settings) = (node.state().cluster.clone(), own_settings(node));
     (visit.term, visit.is_released) = (claim.term, claim.end.is_some());
+    add_visit(site, chain, visit, last).await
+}
+
+/// Stores `visit`, unless it is the `last` one again.
+pub(super) async fn add_visit(
+    site: &Site,
+    chain: &Chain,
+    visit: SiteVisit,
+    last: &mut Option<SiteVisit>,
+) -> Result<(), String> {
     if last.as_ref() != Some(&visit) {
         chain.store.add_site_visit(&site.cluster_id, &visit).await.map_err(|error| failed(&error))?;
         *last = Some(visit);

@@ -130,10 +130,9 @@ fn first_order(node: &Core, history: LogHistory, shipper: NodeName) -> ShipOrder
     order
 }
 
-/// In a demotion, on a node that is sealed at `end`: gives the store the rest of the log.
+/// In a demotion or a replacement, on a node that is sealed at `end`: gives the store the rest of the log.
 pub(crate) async fn ship_last_log(node: &Arc<Core>, store: &Store, end: Position) -> Result<(), String> {
-    let failed =
-        |why: String| format!("can't ship the last log: {why}. `trine promote` calls the demotion off");
+    let failed = |why: String| format!("can't ship the last log: {why}");
     let parts = node.config().store.clone().zip(node.store.source.clone());
     let (started_with, source) = parts.ok_or_else(|| failed(NO_STORE.to_owned()))?;
     let history = LogTail::open(store).await.map_err(|e| failed(error_chain(&e)))?.history().clone();

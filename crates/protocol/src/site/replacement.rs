@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use super::{Site, SiteClaim, SiteSource, SiteStage};
-use crate::ClusterState;
+use crate::{ClusterState, Epoch};
 
 impl SiteClaim {
     /// The claim with which a restore replaces the holder of `newest`. `None`: it has done so.
@@ -38,6 +38,14 @@ impl Site {
             by_restore: true,
             ..new.in_stage(SiteStage::Replaced)
         })
+    }
+
+    /// Whether the restore that holds `newest` waits for the rest of this cluster's log. A site has none if
+    /// it had departed from the shared log, or if another site had replaced it before.
+    #[must_use]
+    pub fn owes_log_to(&self, newest: &SiteClaim) -> bool {
+        let has_led = self.is_only_replaced() || self.by_restore && self.claimed > Epoch::ZERO;
+        self.stage == SiteStage::Replaced && has_led && newest.is_restore && newest.term == self.term
     }
 
     /// Whether this record is from [`replaced`](Self::replaced).

@@ -477,9 +477,10 @@ fn a_restore_replaces_a_group_of_one_until_this_is_undone() {
         group.writer(&dsn)?.stop()?;
         let ids = group.ids(&dsn)?;
         let out = format!("--out={}/new", group.machines.dir().display());
-        group
-            .store
-            .json(&group.machines, &["restore", &out, "--node=r=127.0.0.9,zone=a", "--replace=main"])?;
+        let arguments = ["restore", &out, "--node=r=127.0.0.9,zone=a", "--replace=main"];
+        let restored = group.store.trine(&group.machines, &arguments)?;
+        let said = String::from_utf8_lossy(&restored.stderr);
+        ensure!(restored.status.success() && said.contains("the store has each commit"), "{said}");
         group.wait_said("n1", &["status"], "a restore has replaced")?;
         wait_until("the end of the service", SOON, || Ok(!group.serves("n1")))?;
         group.destroy("n1")?;

@@ -140,6 +140,7 @@ fn a_replaced_cluster_elects_nobody_until_it_has_claimed_a_later_term() {
     let ends =
         [&claim, &again, &back].map(|newest| site.step(&state, Some(newest), &[]) == Some(SiteStep::End));
     assert_eq!((ends, Site::replaced(&state, "1".to_owned(), &back)), ([false, false, true], None));
+    assert_eq!([&claim, &again, &back].map(|newest| site.owes_log_to(newest)), [true, false, false]);
 }
 
 #[test]

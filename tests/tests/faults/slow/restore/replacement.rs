@@ -12,6 +12,7 @@ use super::{SOON, add_step, check_steps, commit_step, expect, in_place, with_clu
 
 const ALL: [&str; 3] = ["n1", "n2", "n3"];
 const REPLACED: &str = "a restore has replaced this cluster";
+const COMPLETE: &str = "the store has each commit that it has acknowledged";
 const UNDO: [&str; 3] = ["promote", "--accept-data-loss", "--yes"];
 
 /// A cluster of one node, with the name and the store of the old one.
@@ -52,13 +53,16 @@ fn a_running_cluster_stops_only_on_request_and_can_go_on() -> Result<()> {
         store.restore(old, "latest")?;
         ensure!(store.objects_with("/sites/").is_err(), "a rehearsal has left a claim");
 
-        expect(&restore(store, &new, &["--replace=test"])?, 0, "test is replaced")?;
+        expect(&restore(store, &new, &["--replace=test"])?, 0, COMPLETE)?;
         wait_replaced(old)?;
         new.start_node("n1")?;
         let acked = clients.progress().acked;
         wait_until("a commit of the new cluster", SOON, || commit_step(&new, "b").map(|()| true))?;
         check_steps(&new, "ab")?;
         ensure!(clients.progress().acked == acked, "both clusters take writes");
+        let count = format!("select count(*) from {}", WriterOptions::default().table);
+        let rows: u64 = new.sql("n1", "app")?.value(&count)?.parse()?;
+        ensure!(rows >= acked, "the new cluster has {rows} of {acked} acknowledged rows");
         ensure!(old.sql("n1", "app")?.value("select step from steps")? == "a");
         expect(&old.trine(&["follow"])?, 2, REPLACED)?;
         drop(new);
@@ -75,7 +79,7 @@ fn a_running_cluster_stops_only_on_request_and_can_go_on() -> Result<()> {
 
         // A site stops, too.
         let series = format!("--cluster={}/", store_status(old)?["series"].as_str().context("no series")?);
-        expect(&restore(store, &namesake(store)?, &["--replace=test", &series])?, 0, "test is replaced")?;
+        expect(&restore(store, &namesake(store)?, &["--replace=test", &series])?, 0, COMPLETE)?;
         wait_replaced(old)?;
         old.trine_ok(&[&UNDO[..], &["--ignore-store"]].concat())?;
         check_steps(old, "a")
@@ -98,7 +102,7 @@ fn a_cluster_that_returns_acknowledges_nothing_but_needs_no_store() -> Result<()
         // The nodes lack the key with which the restore runs.
         let (new, key) = (namesake(store)?, fs::read(store.key_file())?);
         namespace::run(old.command().args(["store", "rotate-key"]).arg(store.key_file()))?;
-        expect(&restore(store, &new, &["--replace=test"])?, 0, "test is replaced")?;
+        expect(&restore(store, &new, &["--replace=test"])?, 0, "test shows no life")?;
         fs::write(store.key_file(), key)?;
         let acked = clients.progress().acked;
         let back = ["--to", "latest", "--yes", "test"];
