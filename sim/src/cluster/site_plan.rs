@@ -38,6 +38,8 @@ pub enum SiteEvent {
     Revive,
     /// `trine backup`.
     Backup,
+    /// `trine restore --replace`. A run with this event has only site 0, and ends after the events.
+    Replace,
 }
 
 /// The plan of a run with two sites. Site 0 leads at first, and site 1 follows.

@@ -1,7 +1,7 @@
 //! Two simulated sites. Each run also ends with a disaster and one forced command.
 
 use trine_sim::cluster::SiteEvent::{
-    Demote, Force, ForceWithoutStore, Promote, Revive, RotateKey, StoreAway,
+    Allow, Demote, Force, ForceWithoutStore, Promote, Replace, Revive, RotateKey, StoreAway,
 };
 use trine_sim::cluster::TargetNode::{Node, Primary, Standby};
 use trine_sim::cluster::{Fault, Plan, Product, RunConditions, SiteEvent, SitePlan, draw_sites};
@@ -106,6 +106,16 @@ fn a_site_that_was_opened_without_the_store_stops_the_other_when_it_is_back() {
         &[(0, 1, StoreAway(3000)), (100, 1, ForceWithoutStore)],
         &["b/world the database of n1 is the primary", "another site was promoted"],
     );
+}
+
+#[test]
+fn a_restore_has_each_row_of_the_cluster_that_it_replaces() {
+    let replace = (9000, 0, Replace);
+    check(false, &[replace], &["Replace: Ok"]);
+    check(false, &[(3000, 0, Allow), replace], &["Allow: Ok", "Replace: Ok"]);
+    // The store is behind, and only two nodes are left to find the end of the log.
+    let off = (7000, 0, fault(Fault::PowerOff(Standby(0)), 100_000));
+    check(false, &[off, (8000, 0, StoreAway(4000)), replace], &["Replace: Ok"]);
 }
 
 fn check_seed(seed: u64) {

@@ -103,12 +103,16 @@ pub(super) fn run(
 
 impl<'a> SiteRun<'a> {
     fn run(&mut self, outcome: &mut RunOutcome) -> Checked {
-        self.open()?;
+        let is_replaced = self.plan.events.iter().any(|(.., event)| *event == SiteEvent::Replace);
+        self.open(is_replaced)?;
         outcome.opened_ms = self.now;
         let first_rows = self.site(1).copies().into_iter().min_by_key(Vec::len).unwrap_or_default();
         for (at, site, event) in &self.plan.events {
             self.wait(FOR_EVER, |run| run.now >= outcome.opened_ms + at)?;
             self.begin(*site, *event)?;
+        }
+        if is_replaced {
+            return self.check_replacement();
         }
         self.wait(8000, |run| run.is_calm() && run.sites.iter().all(SimSite::is_idle))?;
         let leader = self.mend()?;
@@ -125,9 +129,14 @@ impl<'a> SiteRun<'a> {
         if site == 0 { first } else { second }
     }
 
-    fn open(&mut self) -> Checked {
+    fn open(&mut self, is_alone: bool) -> Checked {
         self.site(1).begin(Fault::AllOff(TargetNode::Primary, 0), FOR_EVER);
         self.require("the first site opens", 30_000, |run| run.site(0).is_healthy())?;
+        if is_alone {
+            return self.require("a base backup begins", 60_000, |run| {
+                run.bucket.lock().objects.keys().any(|name| name.contains("/bases/"))
+            });
+        }
         self.site(0).command(SiteEvent::Allow, 30_000);
         self.require("the store gets a claim", 30_000, |run| {
             run.bucket.lock().objects.keys().any(|name| name.contains("/sites/"))
@@ -156,6 +165,7 @@ impl<'a> SiteRun<'a> {
                 let keys = self.keys.clone();
                 self.site(site).folders.write_keys(&keys)?;
             }
+            SiteEvent::Replace => self.site(site).command(event, FOR_EVER),
             command => {
                 self.is_forced |=
                     matches!(command, SiteEvent::Force | SiteEvent::ForceWithoutStore | SiteEvent::Revive);
@@ -163,6 +173,23 @@ impl<'a> SiteRun<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The restore must have each row that the old cluster has acknowledged, before its answer or after it.
+    fn check_replacement(&mut self) -> Checked {
+        self.require("the replaced cluster ships its log", 60_000, |run| run.site(0).is_idle())?;
+        self.wait(10_000, |_| false)?;
+        let (end, copies) =
+            (*self.site(0).person.restored.get().ok_or("nothing is restored")?, self.site(0).copies());
+        let length = usize::try_from(end.offset)?;
+        let log = copies.iter().filter_map(|log| log.get(..length)).find(|log| timeline(log) == end.epoch.0);
+        let log = log.ok_or("no copy has the restored log")?;
+        let history = lock_history(&self.history);
+        let is_kept = |value| log.iter().any(|entry| entry.kind == EntryKind::Append(value));
+        match history.appends.iter().find(|append| append.span.is_answered() && !is_kept(append.value)) {
+            Some(lost) => Err(format!("the restore lacks the acknowledged row {}", lost.value).into()),
+            None => Ok(()),
+        }
     }
 
     /// Ends all faults, and gives the commands that make one site lead. Returns this site.

@@ -2,18 +2,23 @@
 
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{sleep, timeout};
 use trine_api::{BackupRequest, Client, Request, SiteAction, SiteRequest};
+use trine_config::{STORE_KEY_FILE, load_store_keys};
+use trine_platform::Blocking;
+use trine_protocol::{Position, SiteClaim};
+use trine_store::{Catalog, RestoreTarget, Store};
 
 use crate::cluster::administrator::Administrator;
 use crate::cluster::machine::network::SimNetwork;
 use crate::cluster::node::{TOKEN, address};
 use crate::cluster::site_plan::SiteEvent;
+use crate::cluster::storage::SimBucket;
 use crate::cluster::world::{Shared, lock};
 
 #[derive(Debug)]
@@ -24,11 +29,19 @@ pub(super) struct Person {
     pub(super) commands: AtomicUsize,
     /// Whether the site has accepted the last command that has ended.
     pub(super) has_succeeded: AtomicBool,
+    /// After a replacement: how far the restore reaches.
+    pub(super) restored: OnceLock<Position>,
 }
 
 impl Person {
     pub(super) fn new(world: Shared, ca: &Path) -> Arc<Self> {
-        Arc::new(Self { world, ca: ca.to_owned(), commands: 0.into(), has_succeeded: false.into() })
+        Arc::new(Self {
+            world,
+            ca: ca.to_owned(),
+            commands: 0.into(),
+            has_succeeded: false.into(),
+            restored: OnceLock::new(),
+        })
     }
 
     /// Repeats each command until it is accepted, for at most its time.
@@ -57,7 +70,24 @@ impl Person {
         }
     }
 
+    /// Leaves the claim of a restore. Succeeds once the cluster has said where its log ends.
+    async fn replace(&self) -> Result<String, Box<dyn Error>> {
+        // The restore has its own way to the store.
+        let bucket = SimBucket { site: 1, ..lock(&self.world).storage.clone().ok_or("no store")? };
+        let keys = load_store_keys(&self.ca.parent().ok_or("no folder")?.with_file_name(STORE_KEY_FILE))?;
+        let inline = Blocking::Inline(Arc::new(|| Box::pin(sleep(Duration::from_millis(1)))));
+        let store = Store::open(Arc::new(bucket), "a", keys).await?.with_blocking(inline);
+        store.claim_cluster(|newest| SiteClaim::of_restore(newest, "restore", "new")).await?;
+        let end = store.answer_to_restore().await?.and_then(|answer| answer.end).ok_or("no end yet")?;
+        let catalog = Catalog::read_for(&store, &RestoreTarget::Latest, |_| true).await?;
+        let _ = self.restored.set(catalog.plan(&RestoreTarget::Latest).await?.point.position);
+        Ok(format!("the log ends at {end}"))
+    }
+
     async fn ask(&self, command: SiteEvent) -> Result<String, Box<dyn Error>> {
+        if command == SiteEvent::Replace {
+            return self.replace().await;
+        }
         let node = {
             let mut world = lock(&self.world);
             let first = usize::try_from(world.between(0, 2))?;
