@@ -65,7 +65,8 @@ pub enum SoloError {
     Unconditional,
     /// The store has another kind of database.
     #[error(
-        "the store has a database of {found}, but this instance runs {wanted}: check --engine and preset"
+        "the store has a database of {found}, but this instance runs {wanted}: check --engine, --set and \
+         --config"
     )]
     OtherDatabase {
         /// The engine and the preset in the store.

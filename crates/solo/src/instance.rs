@@ -157,7 +157,7 @@ impl SoloInstance {
             Some(preset) => format!("{engine} with the preset {preset}"),
             None => engine.to_owned(),
         };
-        let wanted = describe(&new.engine, &new.preset);
+        let (wanted, is_customized) = (describe(&new.engine, &new.preset), new.is_customized);
         let settings = config.store.as_ref().ok_or(SoloError::NoStore)?;
         let (bucket, keys) = (settings.url.bucket()?, load_store_keys(&settings.key_file)?);
         GroupPlace { bucket: &*bucket, series: &new.series, keys: &keys }.check().await?;
@@ -166,7 +166,11 @@ impl SoloInstance {
             Err(StoreError::Unconditional) => return Err(SoloError::Unconditional),
             opened => opened?,
         };
-        let found = describe(&store.descriptor().engine, &store.descriptor().preset);
+        let mut found = describe(&store.descriptor().engine, &store.descriptor().preset);
+        // The preset alone may find none of the files, and would serve an empty database.
+        if store.descriptor().is_customized && !is_customized {
+            found.push_str(" and a table [database]");
+        }
         if found != wanted {
             return Err(SoloError::OtherDatabase { found, wanted });
         }

@@ -79,6 +79,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     if let Some(out) = &args.out {
         summary = machines::restore_for_machines(args, out, job).await?;
     } else if let Some(config) = node {
+        volume::check_table(store.descriptor(), &config)?;
         let values = inherit::compare(&job, &config).await?;
         summary = restore_into(args, &config, job, (values, None), None).await?;
         volume::note_password(store.descriptor());

@@ -46,14 +46,29 @@ pub(crate) fn with_preset(old: &Descriptor, set: &[String]) -> CliResult<Vec<Str
             Err(Failure::wrong_use(format!("the backups are of the unknown preset {preset:?}"))
                 .hint("use the version of trine that has made the backups"))
         }
-        Some(preset) if old.is_customized && !sets("database") && !sets("preset") => {
-            let message = format!("the old cluster has changed the preset {preset} with a table [database]");
-            Err(Failure::wrong_use(message)
-                .hint(format!("{DESCRIBE_HINT}. If the preset alone finds the data: --set preset={preset}")))
-        }
+        Some(preset) if old.is_customized && !sets("database") && !sets("preset") => Err(no_table(preset)
+            .hint(format!("{DESCRIBE_HINT}. If the preset alone finds the data: --set preset={preset}"))),
         Some(preset) => Ok([&[format!("preset={preset}")], set].concat()),
         None if sets("database") => Ok(set.to_vec()),
         None => Err(no_preset()),
+    }
+}
+
+fn no_table(preset: &str) -> Failure {
+    Failure::wrong_use(format!("the old cluster has changed the preset {preset} with a table [database]"))
+}
+
+/// Refuses a node that a person has set up without the old cluster's `[database]`. Its preset alone may look
+/// for other files.
+pub(super) fn check_table(old: &Descriptor, config: &Config) -> CliResult {
+    let unchanged = config.volume.as_ref().filter(|volume| !volume.is_customized());
+    match unchanged.and_then(|volume| volume.preset.as_deref()) {
+        Some(preset) if old.is_customized && old.preset.as_deref() == Some(preset) => Err(no_table(preset)
+            .hint("without it the database may start empty: add this table to trine.toml on each node")
+            .add_hint(format!(
+                "if the preset alone finds the data, restore with --out and --set preset={preset}"
+            ))),
+        _ => Ok(()),
     }
 }
 
@@ -115,13 +130,17 @@ pub(super) fn set_password(seed: &Config, file: &Path) -> CliResult {
 mod tests {
     use super::*;
 
-    fn settings(preset: Option<&str>, is_customized: bool, set: &[&str]) -> Result<String, String> {
+    fn descriptor(preset: Option<&str>, is_customized: bool) -> Descriptor {
         let old = serde_json::json!({
             "format": 1, "series": "s", "cluster": "c", "engine": "volume", "created_ms": 0, "key_id": "k",
             "instance": "i", "preset": preset, "is_customized": is_customized,
         });
+        serde_json::from_value(old).unwrap()
+    }
+
+    fn settings(preset: Option<&str>, is_customized: bool, set: &[&str]) -> Result<String, String> {
         let set: Vec<String> = set.iter().map(|setting| (*setting).to_owned()).collect();
-        let found = with_preset(&serde_json::from_value(old).unwrap(), &set);
+        let found = with_preset(&descriptor(preset, is_customized), &set);
         found.map(|all| all.join(" ")).map_err(|failure| failure.message)
     }
 
@@ -135,6 +154,22 @@ mod tests {
         );
         assert!(settings(None, true, &["preset=redis"]).unwrap_err().contains("without a preset"));
         assert_eq!(settings(None, true, &["database.command=x"]).unwrap(), "database.command=x");
+    }
+
+    #[test]
+    fn a_node_without_the_old_table_is_refused() {
+        let is_refused = |is_customized, table: &str| {
+            let mut text = "cluster = 'c'\ncluster_id = 'c'\nnode = 'n1'\ndir = '/n1'\npreset = 'redis'\n\
+                engine.kind = 'volume'\n"
+                .to_owned();
+            text += table;
+            for n in 1..=3 {
+                text += &format!("[[members]]\nname = 'n{n}'\nzone = 'z{n}'\naddress = '127.0.0.{n}'\n");
+            }
+            let config = Config::parse(Path::new("trine.toml"), &text).unwrap();
+            check_table(&descriptor(Some("redis"), is_customized), &config).is_err()
+        };
+        assert!(is_refused(true, "") && !is_refused(false, "") && !is_refused(true, "database.user = 'u'\n"));
     }
 
     #[test]

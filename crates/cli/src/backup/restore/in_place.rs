@@ -44,6 +44,8 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
     let mut turn = check_turn(&nodes.seed, &job.store).await?;
     if let Some(typed) = &args.replace {
         replace::check(Some(typed), &job.store, &nodes.seed).await?;
+        // These are new machines.
+        crate::backup::volume::check_table(job.store.descriptor(), &nodes.seed)?;
         if trine_agent::loaded_specification(&nodes.seed.dir)?
             .is_some_and(|own| trine_agent::site_in(&own, &nodes.seed).is_some())
         {
