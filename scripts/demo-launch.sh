@@ -223,7 +223,7 @@ repairs() {
     launch_nodes --command 'instance-end=touch "$CLOUD/instances/$1/end"' --set replace.failed_after_s=3
     say "New secrets, which later machines must find"
     on 1 trine rotate password superuser --yes
-    on 2 trine rotate ca --ca-dir /etc/trine/ca --yes
+    on 2 trine rotate ca --ca-dir /etc/trine/ca --leaked-key --yes
 
     say "The data of n3 gets a volume of its own, which then vanishes"
     on 3 systemctl stop trine

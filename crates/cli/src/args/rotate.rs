@@ -36,6 +36,9 @@ pub(crate) enum RotateCommand {
         /// The old CA's key is lost: create the new CA in the new folder --ca-dir, and print the next steps
         #[arg(long, requires = "ca_dir", conflicts_with = "prepare")]
         lost_key: bool,
+        /// The old CA's key has leaked: replace it at once, and lock out the clients that lack the new ca.pem
+        #[arg(long, conflicts_with_all = ["prepare", "lost_key"])]
+        leaked_key: bool,
         #[command(flatten)]
         issuer: IssuerArgs,
     },

@@ -32,14 +32,18 @@ pub(super) async fn rotate_nodes(nodes: &[NodeName], args: &IssuerArgs) -> CliRe
     Ok(())
 }
 
-pub(super) async fn rotate_ca(only_prepares: bool, args: &IssuerArgs) -> CliResult {
+pub(super) async fn rotate_ca(only_prepares: bool, has_leaked: bool, args: &IssuerArgs) -> CliResult {
     let (options, target) = (&args.options, &args.options.target);
     let (cluster, mut ca) = (connect::to_cluster(target)?, find_ca(args).await?);
     let status = cluster.client.status().await?;
     if ca.phase().is_none() {
-        if !only_prepares && cluster.local.is_none() && !status.replicas.is_empty() {
-            return Err(Failure::not_safe("the read replicas would refuse the nodes")
-                .hint("add --prepare, copy the new ca.pem over each replica's --ca, and run this again"));
+        // Nobody can have a CA that does not exist yet. The clients of a local cluster read its own file.
+        if !only_prepares && !has_leaked && cluster.local.is_none() {
+            return Err(Failure::not_safe(
+                "clients and read replicas that check certificates would refuse the nodes",
+            )
+            .hint("nothing was changed; add --prepare, give them the new ca.pem, and run this again")
+            .add_hint("if the old CA's key has leaked and can't wait for that, add --leaked-key"));
         }
         ca.advance()?;
     }
@@ -48,7 +52,7 @@ pub(super) async fn rotate_ca(only_prepares: bool, args: &IssuerArgs) -> CliResu
     let mut done = cluster.client.rotate_certificates(&issue(&cluster.client, &ca, &[], true).await?).await?;
     done.effects.clear();
     if !options.dry_run && !options.yes && !only_prepares {
-        confirm(&status, &format!("{FOR_CLIENTS} (see --prepare)"))?;
+        confirm(&status, &format!("{FOR_CLIENTS}, or they are locked out"))?;
     }
     for (phase, text) in phases {
         if options.dry_run {

@@ -18,6 +18,8 @@ pub(crate) async fn rotate(command: &RotateCommand) -> CliResult {
         RotateCommand::Token(new) => secret::rotate(SecretKind::ApiToken, new).await,
         RotateCommand::Certificate { nodes, issuer } => certificates::rotate_nodes(nodes, issuer).await,
         RotateCommand::Ca { lost_key: true, issuer, .. } => certificates::replace_lost_ca(issuer).await,
-        RotateCommand::Ca { prepare, issuer, .. } => certificates::rotate_ca(*prepare, issuer).await,
+        RotateCommand::Ca { prepare, leaked_key, issuer, .. } => {
+            certificates::rotate_ca(*prepare, *leaked_key, issuer).await
+        }
     }
 }

@@ -76,7 +76,9 @@ fn postgres_gets_new_secrets_and_a_new_authority() {
         wait_until("the old tokens to be refused", SOON, || {
             Ok(!is_served(cluster, &old.api_token, &ca)? && !is_served(cluster, &second, &ca)?)
         })?;
-        ensure!(rotate(cluster, &["ca"]).is_err_and(|e| e.to_string().contains("locked out")));
+        ensure!(
+            rotate(cluster, &["ca", "--leaked-key"]).is_err_and(|e| e.to_string().contains("locked out"))
+        );
         cluster.start_node(&away)?;
         let dir = &cluster.node(&away).dir;
         wait_until("the node to catch up", SOON, || {
@@ -116,6 +118,7 @@ fn postgres_gets_new_secrets_and_a_new_authority() {
         put(present)?;
         cluster.wait_healthy()?;
 
+        ensure!(rotate(cluster, &["ca"]).is_err_and(|e| e.to_string().contains("add --prepare")));
         rotate(cluster, &["ca", "--prepare"])?;
         ensure!(is_served(cluster, &token, &old_ca)?, "clients had no time to get the new CA");
         rotate(cluster, &["ca"])?;
@@ -184,7 +187,7 @@ mod soak {
         solo_scenario("rotation-solo", Options::network(), |group| {
             let mut first = group.start("n1")?;
             group.wait_serving("n1")?;
-            for what in [&["password"][..], &["password", "superuser"], &["token"], &["ca"]] {
+            for what in [&["password"][..], &["password", "superuser"], &["token"], &["ca", "--leaked-key"]] {
                 group.trine("n1", &[&["rotate"], what, &["--yes"]].concat())?;
             }
             let uri = group.writers("n1")?;

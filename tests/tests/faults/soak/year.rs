@@ -37,7 +37,7 @@ fn live(s: &mut Scenario, parameter: &str, upgrade: impl FnOnce(&Cluster) -> Res
     s.cluster.replace_node_at_new_address(&lost)?;
     expect(&s.cluster, 5, parameter, "70")?;
 
-    for secret in ["password superuser", "token", "ca", "password app"] {
+    for secret in ["password superuser", "token", "ca --prepare", "ca", "password app"] {
         first.wait_acked(10)?;
         change(&s.cluster, &format!("rotate {secret}"))?;
     }
