@@ -63,6 +63,13 @@ pub(crate) async fn shut_down(
     database_tasks.shutdown().await;
     if is_requested {
         let had_sessions = close_endpoints(node).await;
+        if node.claim.is_some() && node.serving.epoch().is_some() {
+            // The next instance gets these rows only through the store.
+            let kept = timeout(node.clock.patient(STEP_DOWN_TIMEOUT), node.fencing.keep_unlogged()).await;
+            if !matches!(kept, Ok(Ok(()))) {
+                tracing::warn!(?kept, "the next instance may lack the rows of unlogged tables");
+            }
+        }
         ship_rest(node).await;
         publish_last_settings(&node.store, &*node.clock).await;
         vacate_database(node, had_sessions).await;

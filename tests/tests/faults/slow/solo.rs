@@ -403,6 +403,25 @@ fn postgres_repairs_its_store_before_a_clean_stop() {
 }
 
 #[test]
+fn unlogged_rows_reach_the_next_machine_after_a_clean_stop() {
+    solo_scenario("solo-unlogged", Options::network(), |group| {
+        let run_on = |node: &str, statement: &str| {
+            let mut instance = group.start(node)?;
+            group.wait_serving(node)?;
+            let mut shell = group.machines.node_namespace(node).command(trine_binary()?.as_os_str());
+            let said = namespace::run(
+                shell.args(["sql", "--dir"]).arg(group.dir(node)).args(["--", "-Atc", statement]),
+            )?;
+            group.stop(&mut instance).map(|()| said)
+        };
+        run_on("n1", "create unlogged table cache as select 7 as n")?;
+        let found = run_on("n2", "select n, relpersistence from cache, pg_class where relname = 'cache'")?;
+        ensure!(found.trim() == "7|u", "{found}");
+        Ok(())
+    });
+}
+
+#[test]
 fn only_store_init_leads_to_an_empty_database() {
     solo_scenario("solo-bound", Options::network().volume("redis"), |group| {
         group.founding.call_once(|| ());
