@@ -261,6 +261,17 @@ mod tests {
     }
 
     #[test]
+    fn no_node_takes_the_zone_of_its_machine_unasked() {
+        let own = BTreeMap::from([("default-time-zone".to_owned(), "SYSTEM".to_owned())]);
+        for dialect in [Dialect::MariaDb, Dialect::MySql] {
+            for (parameters, zone) in [(&BTreeMap::new(), "+00:00"), (&own, "SYSTEM")] {
+                let zones = chosen(dialect, parameters).filter(|(name, _)| name == "default_time_zone");
+                assert_eq!(zones.map(|(_, value)| value).collect::<Vec<_>>(), [zone]);
+            }
+        }
+    }
+
+    #[test]
     fn what_is_the_users_is_taken() {
         for (key, value) in
             [("max-connections", "1000"), ("innodb_buffer_pool_size", "4G"), ("sync_binlog", "1")]

@@ -17,7 +17,7 @@ use trine_engine_core::{AdoptionResult, EngineError};
 
 use crate::paths::own;
 use crate::session::{MysqlSession, column, literal};
-use crate::settings::Purpose;
+use crate::settings::{Purpose, value_of};
 use crate::state::Mysql;
 
 /// The error code for a statement that the database does not understand (`ER_PARSE_ERROR`).
@@ -157,6 +157,17 @@ impl Mysql {
         }
         if session.row(ACTION, self.info().replication_status).await?.is_some() {
             return Ok(Err("it is a replica: adopt the primary's directory".into()));
+        }
+        // The data does not say which zone its server had. By default it was that of the machine.
+        let is_local = "select convert_tz('2025-01-15', '+00:00', 'SYSTEM') <> '2025-01-15' \
+            or convert_tz('2025-07-15', '+00:00', 'SYSTEM') <> '2025-07-15'";
+        let has_zone = value_of(&self.parameters(), "default_time_zone").is_some();
+        if has_clients && !has_zone && session.value::<bool>(ACTION, is_local).await? {
+            return Ok(Err(
+                "this machine's time zone is not UTC, which the cluster would use: set default_time_zone in \
+                 [engine.parameters] on all nodes to the zone that the clients expect"
+                    .into(),
+            ));
         }
         let ours = "select count(*) from information_schema.schemata where schema_name = 'trine'";
         let trine = session.value::<u64>(ACTION, ours).await? > 0;

@@ -2,8 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use trine_engine::mysql::{Dialect, installed_server};
 use trine_protocol::{MoveOrders, SiteSource};
 
@@ -151,20 +149,18 @@ async fn zone(source: &mut Session) -> MoveResult<Result<Option<String>, String>
         .split(", ")
         .filter_map(|minutes| minutes.parse().ok())
         .collect();
-    let own = TIMES.map(|time| {
-        TimeZone::system().to_offset(Timestamp::from_second(time).unwrap_or_default()).seconds() / 60
-    });
     Ok(match offsets.first() {
         _ if name != "SYSTEM" && name != "UTC" && !name.starts_with(['+', '-']) => Ok(None),
-        _ if name == "SYSTEM" && offsets == own => Ok(None),
+        _ if name == "SYSTEM" && offsets == [0; TIMES.len()] => Ok(None),
         Some(first) if offsets.iter().all(|other| other == first) => Ok(Some(format!(
             "{}{:02}:{:02}",
             if *first < 0 { '-' } else { '+' },
             first.abs() / 60,
             first.abs() % 60
         ))),
-        _ => Err("it has the time zone of its machine, and this machine has another: give all nodes that \
-            zone, or load the zones' tables there and set the global time_zone to its name"
+        _ => Err("it has the time zone of its machine, whose offset changes in the year: load the zones' \
+            tables there and set the global time_zone to its name, or give all machines that zone and set \
+            engine.parameters.default_time_zone=SYSTEM"
             .to_owned()),
     })
 }

@@ -59,6 +59,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("max_heap_table_size", "1G"),
         ("max_binlog_size", "268435456"),
         ("character_set_server", "utf8mb4"),
+        // The machines may have different zones. An offset needs no tables.
+        ("default_time_zone", "+00:00"),
         // The agent flushes the relay log.
         ("sync_relay_log", "0"),
         ("max_connections", "500"),
