@@ -1,4 +1,4 @@
-//! Refuses DDL that would give each copy another result, and XA transactions on a standby.
+//! Refuses DDL that would give each copy another result, and XA transactions that a standby could run.
 //!
 //! The log has DDL as text, and each standby and each restore runs it anew. The endpoint reads whole batches,
 //! the bodies of new routines, and the texts from which statements are prepared. It can't compute each text,
@@ -56,6 +56,8 @@ pub(crate) const VOLATILE_DEFAULT: &str = "each node would fill the new column w
     without this default, fill it with UPDATE, then set the default with ALTER TABLE ... MODIFY";
 /// MySQL would end a transaction that the primary has prepared, and an own XID can stop the applier.
 const XA_ON_STANDBY: &str = "a standby or read replica runs no XA transactions: use the writer endpoint";
+/// Any reader could call the procedure, and its `CALL` does not show what it runs.
+const XA_IN_PROCEDURE: &str = "XA in a procedure could stop a standby: let the client send the XA statements";
 
 /// A setting of the session that shapes the result of DDL, and is not in the log.
 struct UnloggedSetting {
@@ -114,6 +116,11 @@ impl Statement<'_> {
         let mut words = self.0.iter().filter(|word| !is_one_of(word, &MODIFIERS));
         words.next().is_some_and(|word| is_one_of(word, &[verb]))
             && words.next().is_some_and(|word| is_one_of(word, objects))
+    }
+
+    fn creates_procedure(&self) -> bool {
+        const KINDS: [&str; 2] = ["procedure", "package"];
+        self.is("create", &KINDS) || (self.is("create", &["definer"]) && self.has(&KINDS))
     }
 
     fn changes_rows(&self) -> bool {
@@ -179,6 +186,7 @@ type Texts = BTreeMap<String, Vec<u8>>;
 struct Hazards {
     has_volatile_default: bool,
     has_xa: bool,
+    stores_xa: bool,
     /// The settings that must have the server's value, each with an expression for the value that it has.
     settings: BTreeSet<(&'static str, String)>,
     /// Expressions for the texts that the command may run, and that only the database knows.
@@ -195,6 +203,8 @@ struct Scan {
     /// The values that the command has given to settings so far.
     assigned: BTreeMap<&'static str, String>,
     computed: usize,
+    /// Whether a procedure's body has begun. Its end is not looked for.
+    is_in_procedure: bool,
     found: Hazards,
 }
 
@@ -288,7 +298,10 @@ impl Scan {
         // The second one may be the body of the first one.
         for at in (0..words.len()).filter(begins).take(2) {
             let statement = Statement(words.get(at..).unwrap_or_default());
-            self.found.has_xa |= statement.is("xa", &["start", "begin", "commit", "rollback"]);
+            self.is_in_procedure |= statement.creates_procedure();
+            let is_xa = statement.is("xa", &["start", "begin", "commit", "rollback"]);
+            self.found.has_xa |= is_xa;
+            self.found.stores_xa |= is_xa && self.is_in_procedure;
             self.found.has_volatile_default |= self.is_mariadb && statement.adds_volatile_column();
             for UnloggedSetting { name, is_only_mariadb, matters } in &SETTINGS {
                 if (self.is_mariadb || !is_only_mariadb) && matters(&statement) {
@@ -399,6 +412,9 @@ impl ProtocolState {
         if found.has_volatile_default {
             return Ok(Some(refusal(UNSAFE_STATEMENT, VOLATILE_DEFAULT)));
         }
+        if found.stores_xa {
+            return Ok(Some(refusal(UNSAFE_STATEMENT, XA_IN_PROCEDURE)));
+        }
         let for_setting = |(name, value): &(&str, String)| {
             let remedy =
                 if *name == ENGINE { "write ENGINE=... in it" } else { "use trine set for all sessions" };
@@ -482,6 +498,19 @@ mod tests {
         ] {
             let found: Vec<_> = hazards(text, false).settings.into_iter().map(|(name, _)| name).collect();
             assert_eq!(found, settings, "{text}");
+        }
+    }
+
+    #[test]
+    fn no_procedure_gets_an_xa_statement() {
+        for (text, is_refused) in [
+            ("create procedure p() xa rollback 'x'", true),
+            ("CREATE DEFINER = a@b PROCEDURE p() BEGIN DO 0; XA START 'x'; END", true),
+            ("create or replace procedure p(x text) execute immediate concat('xa commit ', x)", true),
+            ("create procedure p() begin declare xa int; xa recover; end", false),
+            ("create table t (a int); xa start 'x'", false),
+        ] {
+            assert_eq!(hazards(text, true).stores_xa, is_refused, "{text}");
         }
     }
 

@@ -111,6 +111,8 @@ fn no_reader_ends_a_prepared_transaction(database: TestDatabase) {
                 ensure!(error.as_ref().and_then(code) == Some(READ_ONLY), "{statement}: {error:?}");
             }
             ensure!(text_rows(&mut reader, "xa recover").await?.len() == 1);
+            let error = text_rows(&mut writer, "create procedure p() xa rollback 'x'").await.err();
+            ensure!(error.as_ref().and_then(code) == Some(1674), "{error:?}");
             for statement in ["xa start 'y'", "insert into t values (2)", "xa end 'y'", "xa prepare 'y'"] {
                 text_rows(&mut writer, statement).await?;
             }
