@@ -17,7 +17,7 @@ use super::log_end;
 use super::session::literal;
 
 /// The statements that create what is missing of the cluster's own tables.
-pub(super) const CREATE_TABLES: [&str; 4] = [
+pub(super) const CREATE_TABLES: [&str; 5] = [
     "create database if not exists trine",
     // One row for each epoch. `previous` says where the epoch before it ended.
     "create table if not exists trine.epoch (epoch bigint unsigned primary key, node varchar(255) not null, \
@@ -26,7 +26,13 @@ pub(super) const CREATE_TABLES: [&str; 4] = [
      at timestamp(6) not null default current_timestamp(6)) engine = InnoDB",
     "create table if not exists trine.nudge (id bigint unsigned primary key auto_increment) engine = InnoDB",
     CREATE_EVENT_TABLE,
+    CREATE_COUNTER_TABLE,
 ];
+
+/// See `lifecycle/counters.rs`. `kind` is the type of the column.
+pub(super) const CREATE_COUNTER_TABLE: &str = "create table if not exists trine.counter (db varbinary(256), \
+    name varbinary(256), epoch bigint unsigned not null, next_value bigint unsigned not null, \
+    kind varbinary(64) not null, primary key (db, name)) engine = InnoDB";
 
 /// See `lifecycle/events.rs`.
 pub(super) const CREATE_EVENT_TABLE: &str = "create table if not exists trine.event (db varbinary(256), \

@@ -143,6 +143,8 @@ pub(super) struct RunningState {
     /// account.
     pub(super) refuses: bool,
     pub(super) memory: MemoryState,
+    /// What a primary has read before a switchover, with the schema and the name of each table.
+    pub(super) counters: Vec<((String, String), Counter)>,
     /// For how long flow control holds acknowledgements.
     pub(super) commit_delay: std::time::Duration,
     /// The primary that the database follows, and its epoch.
@@ -161,6 +163,16 @@ pub(super) struct RunningState {
     pub(super) unchecked_start: Option<UncheckedStart>,
     /// The error that has stopped the applier.
     pub(super) replay_fault: Option<trine_engine_core::ReplayFault>,
+}
+
+/// A table's `AUTO_INCREMENT`.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(super) struct Counter {
+    pub(super) next: u64,
+    /// The type of the column, if no row has the last number.
+    pub(super) gap: Option<String>,
+    /// Whether InnoDB's list of tables can't show that the counter has moved.
+    pub(super) is_unlisted: bool,
 }
 
 /// The state of `memory_tables/`.

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use trine_engine_core::EngineError;
 use trine_protocol::Epoch;
 
-use crate::epoch_table::CREATE_EVENT_TABLE;
+use crate::epoch_table::{CREATE_COUNTER_TABLE, CREATE_EVENT_TABLE};
 use crate::session::{MysqlSession, literal};
 use crate::settings::value_of;
 use crate::state::Mysql;
@@ -23,22 +23,26 @@ const ACTION: &str = "keep the state of the scheduled events";
 const RECORD_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the last record may delay a switchover.
 const LAST_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
-const NO_SUCH_TABLE: u16 = 1146;
+pub(super) const NO_SUCH_TABLE: u16 = 1146;
 
 /// The rows of `trine.event`: by schema and name, when the event was altered, and its state.
 type EventStates = BTreeMap<(String, String), (u64, String)>;
 
 /// Returns `None` without the table, which versions before 0.4.0 did not have.
 async fn records(session: &mut MysqlSession) -> Result<Option<EventStates>, EngineError> {
-    match select(session, "select db, name, altered, state from trine.event").await {
+    match select(session, ACTION, "select db, name, altered, state from trine.event").await {
         Err(EngineError::MySql { source: Error::Server(e), .. }) if e.code == NO_SUCH_TABLE => Ok(None),
         rows => Ok(Some(rows?.into_iter().map(|(db, name, at, state)| ((db, name), (at, state))).collect())),
     }
 }
 
-async fn select<T: FromRow>(session: &mut MysqlSession, query: &str) -> Result<Vec<T>, EngineError> {
-    let rows = session.rows(ACTION, query).await?.into_iter();
-    rows.map(|row| from_row_opt(row).map_err(|_| EngineError::Unreadable { action: ACTION })).collect()
+pub(super) async fn select<T: FromRow>(
+    session: &mut MysqlSession,
+    action: &'static str,
+    query: &str,
+) -> Result<Vec<T>, EngineError> {
+    let rows = session.rows(action, query).await?.into_iter();
+    rows.map(|row| from_row_opt(row).map_err(|_| EngineError::Unreadable { action })).collect()
 }
 
 /// Writes what has changed. Unless `at_once`, an event that was enabled in this second waits for the next
@@ -48,9 +52,11 @@ async fn record(session: &mut MysqlSession, at_once: bool) -> Result<(), EngineE
     let asked = "select event_schema, event_name, floor(unix_timestamp(last_altered)), \
         if(status = 'ENABLED' and execute_at is not null and @@event_scheduler = 'ON', 'PENDING', status), \
         originator = @@server_id, status = 'ENABLED' and last_altered = now() from information_schema.events";
-    let events: Vec<(String, String, u64, String, bool, bool)> = select(session, asked).await?;
+    let events: Vec<(String, String, u64, String, bool, bool)> = select(session, ACTION, asked).await?;
     let mut old = records(session).await?;
     if old.is_none() {
+        // The same versions lack both tables.
+        session.run(ACTION, CREATE_COUNTER_TABLE).await?;
         session.run(ACTION, CREATE_EVENT_TABLE).await?;
     }
     let (old, mut rows) = (old.get_or_insert_default(), Vec::new());
@@ -118,7 +124,7 @@ impl Mysql {
         let asked = "select event_schema, event_name, definer, floor(unix_timestamp(last_altered)), status, \
             coalesce(convert_tz(execute_at, time_zone, '+00:00') <= utc_timestamp(), execute_at is not null) \
             from information_schema.events where originator <> @@server_id";
-        let events: Vec<(String, String, String, u64, String, bool)> = select(session, asked).await?;
+        let events: Vec<(String, String, String, u64, String, bool)> = select(session, ACTION, asked).await?;
         let records = records(session).await?;
         for (schema, event, definer, altered, status, is_due) in events {
             let row = records.as_ref().and_then(|all| all.get(&(schema.clone(), event.clone())));

@@ -4,6 +4,7 @@ pub(super) mod accounts;
 pub(super) mod adopt;
 pub(super) mod apparmor;
 pub(super) mod bootstrap;
+mod counters;
 pub(super) mod events;
 mod log_place;
 pub(super) mod maintenance;

@@ -55,9 +55,14 @@ async fn page_counts(session: &mut MysqlSession) -> Result<PageCounts, EngineErr
 }
 
 impl Mysql {
+    pub(crate) async fn prepare_stop(&self) -> Result<(), EngineError> {
+        let (written, read) = tokio::join!(self.write_pages(), self.read_counters());
+        written.and(read)
+    }
+
     /// Writes changed pages to disk, so that a clean shutdown has little left to write. Under load the
     /// database writes fewer and fewer of them, so this gives up after a while.
-    pub(crate) async fn prepare_stop(&self) -> Result<(), EngineError> {
+    async fn write_pages(&self) -> Result<(), EngineError> {
         const ACTION: &str = "write its changed pages to disk";
         let mut session = self.session().await?;
         let usual: f64 = session.value(ACTION, "select @@global.innodb_max_dirty_pages_pct").await?;
@@ -90,7 +95,7 @@ impl Mysql {
     pub(crate) async fn hand_over(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
         if self.leading().is_some() {
-            self.end_events().await;
+            tokio::join!(self.end_events(), self.record_counters());
         }
         if self.leading().is_none() || self.stop_mode() == StopMode::Shutdown {
             return self.stop_locked().await;
@@ -106,7 +111,7 @@ impl Mysql {
     /// Lets a primary's log end with an acknowledged commit, so that it can follow after a kill.
     pub(crate) async fn end_log(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
-        self.end_events().await;
+        tokio::join!(self.end_events(), self.record_counters());
         self.refuse_writes().await.map(drop)
     }
 

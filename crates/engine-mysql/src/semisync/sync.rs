@@ -183,6 +183,7 @@ impl Mysql {
         }
         self.refill_primary().await?;
         self.kill_unlogged_sessions(&mut session).await?;
+        self.raise_counters(&mut session).await?;
         session.run("accept writes", self.info().allow_writes).await?;
         self.return_session(session);
         Ok(())

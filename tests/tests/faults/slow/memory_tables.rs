@@ -1,5 +1,5 @@
 //! What the log of MariaDB and MySQL does not keep: the rows of MEMORY tables, which each start of a database
-//! loses, and the state of scheduled events.
+//! loses, the state of scheduled events, and the counters of `AUTO_INCREMENT`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -33,7 +33,7 @@ const TABLES: [&str; 8] = [
 const UPDATES: [&str; 2] = ["update app.m set v = v + 1", "update app.k set v = v + 1"];
 
 on_both!(
-    slow: rows_last_until_all_nodes_are_down, events_keep_their_state;
+    slow: rows_last_until_all_nodes_are_down, events_keep_their_state, no_switchover_repeats_a_number;
     soak: rows_come_back_on_the_rare_paths, a_large_table_is_restored_once_it_is_durable,
 );
 
@@ -254,6 +254,40 @@ fn events_keep_their_state(database: TestDatabase) {
         wait_until(FOREIGN, SOON, || Ok(restored.value(FOREIGN)? == "0"))?;
         let found = [restored.value(ENABLED)?, restored.value(RUNS)?];
         ensure!(found == ["a,c,later", "once"], "enabled, and run after a restore: {found:?}");
+        Ok(())
+    });
+}
+
+fn no_switchover_repeats_a_number(database: TestDatabase) {
+    scenario_on(database, "counters", Options::local(), |s| {
+        let tables = ["app.`a-b`", "app.fired", "app.parts"];
+        let columns = "(i int auto_increment primary key, v int)";
+        on_primary(
+            s,
+            &[
+                &format!("create table app.`a-b` {columns}"),
+                &format!("create table app.fired {columns}"),
+                &format!("create table app.parts {columns} partition by hash (i) partitions 2"),
+                "create trigger app.raise before insert on app.fired for each row set new.v = 1",
+            ],
+        )?;
+        let mut last = [0; 3];
+        for round in 0..3 {
+            s.cluster.wait_healthy()?;
+            if round > 0 {
+                s.cluster.trine_ok(&["switchover"])?;
+                s.cluster.wait_healthy()?;
+            }
+            let session = NodeSession::of(&s.cluster, &s.cluster.primary()?)?;
+            session.rows("begin")?;
+            for (table, last) in tables.iter().zip(&mut last) {
+                session.rows(&format!("insert into {table} values ()"))?;
+                let number: u64 = session.value("select last_insert_id()")?.parse()?;
+                ensure!(number > *last, "{table} gives {number} after {last}");
+                *last = number;
+            }
+            session.rows("rollback")?;
+        }
         Ok(())
     });
 }
