@@ -10,7 +10,7 @@ use trine_protocol::{Change, RestraintChange};
 use crate::endpoints::{close_endpoints, vacate_database};
 use crate::lease::{release, stop_or_kill, wait_stopped};
 use crate::node::Node;
-use crate::reconciler::step_down;
+use crate::reconciler::{keep_unlogged, step_down};
 use crate::store::{publish_last_settings, ship_rest};
 
 /// How long the stop of the database may make no progress.
@@ -65,9 +65,8 @@ pub(crate) async fn shut_down(
         let had_sessions = close_endpoints(node).await;
         if node.claim.is_some() && node.serving.epoch().is_some() {
             // The next instance gets these rows only through the store.
-            let kept = timeout(node.clock.patient(STEP_DOWN_TIMEOUT), node.fencing.keep_unlogged()).await;
-            if !matches!(kept, Ok(Ok(()))) {
-                tracing::warn!(?kept, "the next instance may lack the rows of unlogged tables");
+            if let Err(error) = keep_unlogged(node, true).await {
+                tracing::warn!(error = error.chain(), "the next instance may lack rows of unlogged tables");
             }
         }
         ship_rest(node).await;

@@ -261,7 +261,7 @@ fn is_patient(node: &Node) -> bool {
     state.leadership().is_some_and(|led| led.successor.is_none()) && !state.is_slow(node.me())
 }
 
-async fn keep_unlogged(node: &Node, is_patient: bool) -> Result<(), EngineError> {
+pub(crate) async fn keep_unlogged(node: &Node, is_patient: bool) -> Result<(), EngineError> {
     let keep = node.fencing.keep_unlogged(is_patient);
     let kept = if is_patient {
         node.fencing.while_working(STOP_TIMEOUT, keep).await

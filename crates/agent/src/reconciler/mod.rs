@@ -33,7 +33,7 @@ use trine_transport::CallError;
 use crate::node::{Node, Replication};
 use backoff::{Backoff, CostlyStep, RetryContext};
 pub(crate) use create::create;
-pub(crate) use lead::step_down;
+pub(crate) use lead::{keep_unlogged, step_down};
 pub(crate) use rebuild::replace_damaged_copy;
 
 /// The pause after a failed run, if a new try costs little.
