@@ -10,7 +10,7 @@ pub(super) fn problem(me: &NodeName, ends: &[(&str, i64)], now: i64) -> Option<P
     let (file, end) = *ends.iter().min_by_key(|(_, end)| *end).filter(|(_, end)| end - now < 30 * DAY_S)?;
     let date = Timestamp::from_second(end).ok()?;
     let remedy = match (file, end < now) {
-        ("ca", false) => "run `trine rotate ca`".to_owned(),
+        ("ca", false) => "run `trine rotate ca --prepare`".to_owned(),
         ("ca", true) => "replace the files by hand, as docs/rotation.md says".to_owned(),
         (_, false) => format!("run `trine rotate certificate {me}`"),
         (_, true) => {
@@ -35,7 +35,7 @@ mod tests {
         assert_eq!(on_day(10), None);
         assert_eq!(
             on_day(11).unwrap().text,
-            "tls/ca.pem expires on 1970-02-10T00:00:00Z: run `trine rotate ca`"
+            "tls/ca.pem expires on 1970-02-10T00:00:00Z: run `trine rotate ca --prepare`"
         );
         assert_eq!(on_day(33).unwrap().kind, AlarmKind::CertificateExpiry);
         assert_eq!(on_day(34).unwrap().kind, AlarmKind::CertificateExpiryClose);
