@@ -36,7 +36,10 @@ impl ConfigDocument<'_> {
         let scheme = match &volume {
             Some(volume) => {
                 let uris = volume.database.uris(&[me_in_file.socket_address(ports.writer)], "", "");
-                uris.first().and_then(|uri| TlsScheme::of_volume(uri))
+                let scheme = uris.first().and_then(|uri| TlsScheme::of_volume(uri));
+                // MySQL does TLS itself, and takes no password that the endpoint has decrypted.
+                scheme
+                    .filter(|found| *found != TlsScheme::MySql || volume.preset.as_deref() == Some("mariadb"))
             }
             None if kind == crate::EngineKind::Postgres => Some(TlsScheme::Postgres),
             None => Some(TlsScheme::MySql),
