@@ -19,7 +19,7 @@ use crate::state::{Counter, Mysql};
 const ACTION: &str = "keep the counters of AUTO_INCREMENT";
 /// The caller of a switchover waits for 20 s.
 const READ_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the record may delay a switchover.
+/// How long the record may delay a switchover, and how long its use may.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 /// Accepts a row that has only its number, and does not wait long for a client.
 const SESSION: &str = "set names utf8mb4, session sql_mode = '', foreign_key_checks = 0, \
@@ -58,7 +58,9 @@ async fn open(session: &mut MysqlSession, table: &Table) -> Result<(u64, bool), 
     session.run(ACTION, "begin").await?;
     session.run(ACTION, &format!("select 1 from {} use index () limit 0", name_of(table))).await?;
     let asked = "select coalesce(auto_increment, 0), coalesce(create_options, '') like '%partitioned%' from";
-    let found = select(session, ACTION, &format!("{asked} {}", in_catalog("tables", table))).await?;
+    // Another engine would keep the row that `raise` rolls back.
+    let asked = format!("{asked} {} and engine = 'InnoDB'", in_catalog("tables", table));
+    let found = select(session, ACTION, &asked).await?;
     Ok(found.into_iter().next().unwrap_or_default())
 }
 
@@ -210,8 +212,12 @@ impl Mysql {
         if rows.is_empty() {
             return Ok(());
         }
-        let mut session = self.counter_session().await?;
+        let (mut session, began) = (self.counter_session().await?, self.clock.now());
         for (db, name, next, kind) in rows {
+            if self.clock.now().since(began) > self.clock.patient(RECORD_TIMEOUT) {
+                tracing::warn!("AUTO_INCREMENT may go back: there are too many counters to raise them all");
+                break;
+            }
             let table = (db, name);
             unless_refused(&table, raise(&mut session, &table, next, &kind).await)?;
         }
