@@ -170,7 +170,8 @@ pub(crate) async fn delays_stop(node: &Node, leaving: &NodeName) -> bool {
         return true;
     }
     let state = node.state();
-    if !state.is_open() || !has_unlogged(node).await {
+    // A primary that is not open yet may be about to make its tables unlogged again.
+    if state.is_open() && !has_unlogged(node).await {
         return false;
     }
     // An agent says that it stops before it asks, so of two that stop together, one waits.

@@ -64,7 +64,16 @@ pub(super) async fn lead(
         return Ok(if opens { Outcome::RetrySoon } else { Outcome::Reached(None) });
     }
     node.update_reconciler(|r| r.work = Some("waiting until the first commit passes the sync rule"));
-    engine.barrier(epoch).await.map_err(engine_error("the first commit did not pass the sync rule"))?;
+    let mut reconciler = node.reconciler.subscribe();
+    tokio::select! {
+        passed = engine.barrier(epoch) => {
+            passed.map_err(engine_error("the first commit did not pass the sync rule"))?;
+        }
+        // A standby that stops waits for this step, and may never acknowledge.
+        () = async { drop(reconciler.wait_for(|r| r.stepped_down == Some(epoch)).await) } => {
+            return Ok(Outcome::RetrySoon);
+        }
+    }
     node.update_reconciler(|r| r.read_only = None);
     report_sync_rule(node, epoch, rule, true).await;
     node.inspect().await;
@@ -221,8 +230,9 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
 /// Ends the database for a successor, releases the lease, and reports that the epoch is over. Can be started
 /// again if an earlier run was dropped.
 pub(crate) async fn step_down(node: &Arc<Node>, epoch: Epoch) {
-    if is_patient(node) && has_unlogged(node).await {
-        // The standbys need time for the log of these rows.
+    let has_begun = node.reconciler.borrow().stepped_down == Some(epoch);
+    if is_patient(node) && (has_begun || has_unlogged(node).await) {
+        // The standbys need time for the log of these rows. An earlier run may have made them logged.
         return step_down_cleanly(node, epoch).await;
     }
     if !node.state().hands_over_without_checkpoint() {

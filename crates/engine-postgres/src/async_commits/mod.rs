@@ -6,8 +6,8 @@
 //!
 //! # Invariants
 //! A request that may commit without waiting is counted *before* it is sent. The count is looked at *after*
-//! an answer has been read. Only two cases depend on a time: a session that has asked for `off`, and code that
-//! a superuser has stored past the endpoints, which is found at the next reading of the catalogs.
+//! an answer has been read. Only two cases depend on a time: a session that has asked for `off`, and code
+//! that a superuser has stored past the endpoints, which is found at the next reading of the catalogs.
 
 mod commits;
 mod session;
