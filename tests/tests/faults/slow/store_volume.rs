@@ -120,8 +120,7 @@ fn a_restored_cluster_fails_over_and_ships_into_its_own_folder() -> Result<()> {
         let options = store.options(Options::network().volume(preset));
         let new = Cluster::create(name, &options)?;
         new.init(&options)?;
-        let restored = store
-            .trine(&new, &["restore", "--replace=test", "--config", &new.config("n1").to_string_lossy()])?;
+        let restored = store.trine(&new, &["restore", "--config", &new.config("n1").to_string_lossy()])?;
         Ok((new, restored.status.success(), String::from_utf8_lossy(&restored.stderr).into_owned()))
     };
     let (_, is_restored, said) = restore_into("v-store-other", "sqlite")?;

@@ -71,6 +71,8 @@ fn idle_sessions_leave_early_and_do_not_outlast_the_right_to_log_in() {
             let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
             superuser.rows(&format!("alter role app login connection limit -1 password '{hash}'"))?;
             superuser.rows("drop function if exists public.refuse cascade")?;
+            // PostgreSQL 17 refuses logins on a standby until one on the primary has noticed the drop.
+            s.cluster.sql(&s.cluster.primary()?, "app")?;
             ensure!(left == 0, "{left} sessions have reached the new primary despite {lock}");
             s.cluster.wait_healthy()?;
         }
