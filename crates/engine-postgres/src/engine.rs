@@ -96,6 +96,7 @@ impl PostgresEngine {
             backlog: Mutex::default(),
             notices: Mutex::default(),
             was_primary: AtomicBool::new(false),
+            is_untried: AtomicBool::new(false),
             has_store: AtomicBool::new(false),
             is_stop_slow: AtomicBool::new(false),
             is_flush_due: AtomicBool::new(false),

@@ -147,6 +147,8 @@ struct Postgres {
     notices: Mutex<RecentMessages>,
     /// Whether the copy was a primary before the last start of the database.
     was_primary: AtomicBool,
+    /// This agent has started the database, and has had no session with it since.
+    is_untried: AtomicBool,
     /// Whether the cluster has a store, for which the database keeps its log.
     has_store: AtomicBool,
     /// Whether the last checkpoint before a stop was long.

@@ -151,12 +151,14 @@ impl Postgres {
         };
         match first {
             Ok(Some(session)) => {
+                self.is_untried.store(false, Ordering::Relaxed);
                 self.drop_slots(&session, false).await;
                 self.return_session(session);
                 Ok(())
             }
             Ok(None) => Err(self.start_failed().await),
-            Err(e) if e.refused_login().is_some() => Err(e),
+            // A database that may have served sessions needs a restart before its data is blamed.
+            Err(e) if e.refused_login().is_some() || !self.is_untried.load(Ordering::Relaxed) => Err(e),
             Err(e) => match e.refused_session().map(|said| format!("FATAL:  {said}")) {
                 Some(said) => Err(self.refused_setting(&said).unwrap_or_else(|| blame_data(e))),
                 None => Err(e),
@@ -215,6 +217,7 @@ impl Postgres {
     pub(super) fn launch_spec(&self, floor: Limits) -> Result<LaunchSpec, EngineError> {
         let (binaries, conf) = (self.binaries()?, |name: &str| self.paths.conf.join(name));
         self.note_start(self.write_settings()?)?;
+        self.is_untried.store(true, Ordering::Relaxed);
         remove_file(&self.paths.data.join(RECOVERY_MARKER))?;
         remove_stale_pid_file(&self.paths.data)?;
         for socket in [self.paths.socket(self.config.port), self.paths.admin_socket(self.config.port)] {
