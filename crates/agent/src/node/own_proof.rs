@@ -150,6 +150,10 @@ impl Saved<OwnProof> {
         found.ok().and_then(|own| own.unmarked.clone()).unwrap_or_default()
     }
 
+    pub(crate) async fn wait_marked(&self) {
+        drop(self.value.subscribe().wait_for(|own| own.unmarked.is_none()).await);
+    }
+
     pub(crate) fn note_marked(&self, marked: &Range<u64>) {
         self.update(|own| own.unmarked = own.unmarked.take().filter(|range| range != marked));
     }

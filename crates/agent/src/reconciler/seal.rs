@@ -71,20 +71,13 @@ pub(super) async fn seal(
         wait_stopped(node).await;
     }
     let_others_open(node).await;
-    let check = |error: &EngineError| {
-        if let (Some(claim), EngineError::NeedsRebuild(_)) = (&node.claim, error) {
-            claim.give_up_copy();
-        }
-    };
-    node.start_database(engine)
-        .await
-        .inspect_err(check)
-        .map_err(costly_error(CostlyStep::Start, START_FAILED))?;
+    let started = give_up_if_damaged(node, node.start_database(engine).await).await;
+    started.map_err(costly_error(CostlyStep::Start, START_FAILED))?;
     if seen.received > seen.replayed {
         let received = engine.seal_before_replay().await.map_err(engine_error("can't seal the database"))?;
         node.update_reconciler(|r| r.received = received.map(|position| (epoch, position)));
     }
-    let sealed = engine.seal().await.inspect_err(check);
+    let sealed = give_up_if_damaged(node, engine.seal().await).await;
     if sealed.is_err() {
         crate::store::report_replay_error(node, &node.inspect().await).await;
     }
@@ -101,4 +94,14 @@ pub(super) async fn seal(
     });
     node.inspect().await;
     Ok(Outcome::Reached(Some("sealed")))
+}
+
+/// A group of one gets a new copy from its store. This ends the agent, so it marks its base backups first.
+async fn give_up_if_damaged<T>(node: &Node, result: Result<T, EngineError>) -> Result<T, EngineError> {
+    if let (Some(claim), Err(EngineError::NeedsRebuild(_))) = (&node.claim, &result) {
+        node.proof.note_damage(node.engine.damage().is_some(), node.clock.wall_ms());
+        node.proof.wait_marked().await;
+        claim.give_up_copy();
+    }
+    result
 }
