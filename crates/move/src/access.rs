@@ -30,8 +30,8 @@ impl Server {
         let me = session.row(format!("select {NAME} from (select session_user::text n) x")).await?.text(0);
         let Ok(rows) = answer(session.rows(LINES.replace("NAME", NAME)).await)? else {
             return Ok(Err(format!(
-                "{me} may not read its pg_hba.conf: grant it select on pg_hba_file_rules, and execute on \
-                 function pg_hba_file_rules. Or {CHOOSE_RULES}"
+                "{me} may not read its pg_hba.conf: in the database of the URL, grant it select on \
+                 pg_hba_file_rules, and execute on function pg_hba_file_rules. Or {CHOOSE_RULES}"
             )));
         };
         let lines = rows.iter().filter(|row| with_superuser || !row.is_true(1));
