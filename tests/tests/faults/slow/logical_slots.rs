@@ -89,7 +89,7 @@ fn switch_past_mute_consumer(cluster: &Cluster) -> Result<()> {
     cluster.signal(mute.process.id(), Signal::STOP)?;
     cluster.trine_ok(&["switchover"])?;
     let log = fs::read_to_string(dir.join("log/database.log"))?;
-    ensure!(log.contains("walsender FATAL:  terminating connection due to administrator"), "{log}");
+    ensure!(log.contains("walsender 57P01 FATAL"), "{log}");
     Ok(())
 }
 
