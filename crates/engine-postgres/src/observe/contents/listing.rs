@@ -17,7 +17,7 @@ use trine_engine_core::guard::blocking;
 use trine_platform::if_found;
 
 use super::page::PageFormat;
-use super::status_log::{self, SEGMENT_BYTES};
+use super::status_log::SEGMENT_BYTES;
 use super::{ACTION, ComparedFile, FilePart, PgContentReader, bytes_of, unreadable};
 use crate::observe::damage::{DATABASES, locate, text};
 
@@ -75,7 +75,7 @@ impl PgContentReader {
                 None => closed.push((folder, login)),
             }
         }
-        let logs = status_log::needed(&self.session).await?;
+        let logs = self.records.ok_or(EngineError::Unreadable { action: ACTION })?;
         let (data, rules) = (self.postgres.paths.data.clone(), self.rules);
         let complete =
             move || {

@@ -36,7 +36,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use self::page::PageFormat;
 use self::relation::PageRules;
-use self::status_log::Numbers;
+use self::status_log::{NeededRecords, Numbers};
 use super::damage::{is_disk_fault, open_in};
 use crate::Postgres;
 use crate::backup::pages::PAGE_BYTES;
@@ -81,6 +81,9 @@ pub(crate) struct PgContentReader {
     session: PgSession,
     rules: PageRules,
     flushes: u32,
+    /// Those of the first flush. Under the numbers of a later checkpoint, settled records could still change
+    /// in a standby's file, and such a change would end the suspicion of the damaged ones beside them.
+    records: Option<NeededRecords>,
     /// The files that are missing because the log has dropped them.
     dropped: BTreeSet<String>,
     /// The damage that was met in each file, and the number of flushes before that.
@@ -145,6 +148,7 @@ impl Postgres {
             session,
             rules,
             flushes: 0,
+            records: None,
             dropped,
             damaged,
         })
@@ -262,6 +266,9 @@ impl Reader for PgContentReader {
         const REDO: &str = "select (redo_lsn - '0/0'::pg_lsn)::bigint from pg_control_checkpoint()";
         // On a standby, this makes a restartpoint at the primary's checkpoint.
         self.session.run("make a checkpoint", "checkpoint").await?;
+        if self.records.is_none() {
+            self.records = Some(status_log::needed(&self.session).await?);
+        }
         let redo = self.query_one::<i64>(REDO).await?.cast_unsigned();
         if self.flushes == 0 {
             self.rules.horizon = redo;

@@ -43,6 +43,7 @@ pub(super) struct Numbers {
 }
 
 /// The records that a copy needs.
+#[derive(Clone, Copy, Debug)]
 pub(super) struct NeededRecords {
     transactions: Numbers,
     multixacts: Numbers,
