@@ -298,12 +298,16 @@ mod soak {
         })?;
         sql.value("insert into steps values ('x')")?;
         replica.wait_result(STEPS, "a,x")?;
+        // Otherwise a standby may take the commit from the store, and nothing is discarded.
+        let (objects, away) = (store.objects(), store.objects().with_extension("away"));
+        fs::rename(&objects, &away)?;
         cluster.kill_node(&lost)?;
         receivers.iter().try_for_each(|pid| cluster.signal(*pid, Signal::CONT))?;
         wait_until("the forced failover", SOON, || {
             cluster.trine_ok(&["failover", "--accept-data-loss", "--yes"]).map(|_| true)
         })?;
         cluster.wait_new_primary(before.epoch)?;
+        fs::rename(&away, &objects)?;
         add_step(&cluster, &replica, "b")?;
         replica.wait_result(STEPS, "a,b")?;
         ensure!(replica.copies() == 2);
