@@ -63,7 +63,7 @@ impl LyingDisk {
         let damage = earlier.damage(self.lie)?;
         let mut go_on = || {
             cluster.start_node(LIAR)?;
-            let agent = cluster.agent(LIAR).ok();
+            let agent = Some(cluster.agent(LIAR)?);
             let wait_running = |limit| {
                 cluster.wait_status("the damaged node to run", limit, |status| {
                     let liar = status.node(LIAR).filter(|node| node.agent_pid == agent);

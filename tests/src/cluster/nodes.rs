@@ -89,11 +89,13 @@ impl Cluster {
     /// The agent does not run.
     pub fn agent(&self, node: &str) -> Result<u32> {
         let config = self.config(node);
-        let found = self
-            .node(node)
-            .processes()
-            .into_iter()
-            .find(|p| p.title.contains(" agent ") && p.title.contains(&*config.to_string_lossy()));
+        // The programs that start an agent have its command in their arguments, and a child has its title
+        // between fork and exec.
+        let mut all = self.node(node).processes();
+        all.retain(|p| {
+            p.title.split(' ').nth(1) == Some("agent") && p.title.contains(&*config.to_string_lossy())
+        });
+        let found = all.iter().find(|p| all.iter().all(|other| other.pid != p.parent));
         Ok(found.with_context(|| format!("{node} has no agent"))?.pid)
     }
 
