@@ -4,6 +4,7 @@
 # stay unchanged.
 # Usage: mysql-for-tests.sh [FOLDER]    (default: /var/cache/trine-mysql)
 #        mysql-for-tests.sh --mariadb   (MariaDB 11 of Debian 13, in /var/cache/trine-mariadb-11)
+#        mysql-for-tests.sh --postgres  (PostgreSQL 19 of experimental, in /var/cache/trine-postgresql-19)
 #        mysql-for-tests.sh 8.0|8.4     (this MySQL of conda-forge, in /var/cache/trine-mysql-VERSION)
 #
 # If the folder exists, the script only prints the two lines. To get a newer MySQL, remove the folder.
@@ -14,7 +15,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 die() { printf 'error: %s\n' "$*" >&2; exit 1; }
 unavailable() { printf 'unavailable: %s of Debian %s: %s\n' "$server" "$suite" "$*" >&2; exit 3; }
 
-series=
+series='' ask=(--no-defaults --version)
 if [[ ${1:-} =~ ^[0-9]+\.[0-9]+$ ]]; then
     series=$1
     set -- "/var/cache/trine-mysql-$series"
@@ -23,6 +24,11 @@ if [ "${1:-}" = --mariadb ]; then
     dir=/var/cache/trine-mariadb-11 suite=trixie
     wanted=(mariadb-server mariadb-backup)
     programs=(mariadbd mariadb mariadb-{binlog,backup,upgrade,check} mbstream my_print_defaults resolveip)
+    plugins=()
+elif [ "${1:-}" = --postgres ]; then
+    dir=/var/cache/trine-postgresql-19 suite=sid
+    wanted=(postgresql-19 postgresql-client-19 'libpq5=19*')
+    programs=(postgres) ask=(--version)
     plugins=()
 else
     dir=$(realpath -m "${1:-/var/cache/trine-mysql}") suite=sid
@@ -35,7 +41,7 @@ keys=/usr/share/keyrings/debian-archive-keyring.gpg
 
 present() {
     [ -f "$dir/version" ] || return 1
-    [ "$server" = mysqld ] || [ -x "$dir/bin/mariadb-upgrade" ] || return 1
+    [ "$server" != mariadbd ] || [ -x "$dir/bin/mariadb-upgrade" ] || return 1
     printf '%s\n%s\n' "$(cat "$dir/version")" "$dir"
     [ "$server" = mysqld ] || return 0
     # quick/ has the same programs, but its mysqld creates empty data faster (mysqld-for-tests.sh).
@@ -73,8 +79,12 @@ chmod 755 "$new"
 
 apt=$new/apt
 mkdir -p "$apt"/{lists,archives}/partial "$apt/none"
-: >"$apt/status"
+# No test needs these packages, and their own dependencies are often broken in sid.
+for package in locales postgresql-common postgresql-client-common ssl-cert; do
+    printf 'Package: %s\nStatus: install ok installed\nVersion: 999\nArchitecture: all\n\n' "$package"
+done >"$apt/status"
 printf 'deb [signed-by=%s] http://deb.debian.org/debian %s main\n' "$keys" "$suite" >"$apt/sources"
+[ "$server" != postgres ] || sed -i 'p; s/ sid / experimental /' "$apt/sources"
 # Signatures are checked, but not their expiry (Check-Valid-Until): some mirrors are out of date at times. For
 # a test, an old version is good enough.
 cat >"$apt/conf" <<END
@@ -105,7 +115,8 @@ run timeout 300 apt-get -q update -o APT::Update::Error-Mode=any || unavailable 
 run apt-get -q -s install "${wanted[@]}" patchelf ||
     unavailable "the dependencies of its packages are not available: $(why)"
 # Only scripts that no test runs need Perl.
-mapfile -t packages < <(awk '$1 == "Inst" && $2 !~ /^(perl|libperl|libgdbm|libdb5)/ { print $2 }' "$new/log")
+mapfile -t packages < <(awk '$1 == "Inst" && $2 !~ /^(perl|libperl|libgdbm|libdb5)/ {
+    print $2 "=" substr($3, 2) }' "$new/log")
 (cd "$apt/archives" && run timeout 900 apt-get -q download "${packages[@]}") || unavailable "$(why)"
 for package in "$apt"/archives/*.deb; do
     run dpkg-deb -x "$package" "$new" || unavailable "$(basename "$package") can't be unpacked: $(why)"
@@ -118,8 +129,14 @@ libc=$(cd "$new" && ls usr/lib/*/libc.so.6 2>/dev/null | head -n 1)
 libraries=$(dirname "$libc")
 with_loader() { "$new/$loader" --library-path "$new/$libraries" "$@"; }
 # The server looks for lib/ and share/ beside its bin/.
-mkdir -p "$new/bin"
 ln -s usr/lib usr/share "$new"
+if [ "$server" = postgres ]; then
+    # PostgreSQL looks for its files relative to the folder in which the package has its programs.
+    ln -s usr/lib/postgresql/19/bin "$new/bin"
+    mapfile -t programs < <(ls "$new/bin/")
+    mv "$new"/bin/* "$new/usr/sbin"
+fi
+mkdir -p "$new/bin"
 for program in "${programs[@]}"; do
     found=usr/sbin/$program
     [ -f "$new/$found" ] || found=usr/bin/$program
@@ -137,9 +154,9 @@ fi
 for plugin in "${plugins[@]}"; do
     [ -f "$new/usr/lib/mysql/plugin/$plugin" ] || unavailable "its packages have no $plugin"
 done
-version=$(with_loader "$new/bin/$server" --no-defaults --version 2>"$new/log") ||
+version=$(with_loader "$new/bin/$server" "${ask[@]}" 2>"$new/log") ||
     unavailable "the server does not run: $(tail -n 1 "$new/log")"
-version=${version##*Ver }
+version=${version##*Ver } version=${version#*(PostgreSQL) }
 printf '%s\n' "${version%% *}" >"$new/version"
 rm -rf "$apt" "$new/log" "$new"/{etc,var} "$new"/usr/{bin,sbin,share/{doc,man,locale}}
 mv -T "$new" "$dir"

@@ -62,7 +62,7 @@ bash scripts/mysql-for-tests.sh
 if [ "$tier" = soak ] || { [ "$tier" = slow ] && has '[ :]slow::'; }; then
     bash scripts/install.sh ci deb machines
     for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
-    for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
+    for version in 17 18 19; do bash scripts/postgres-for-tests.sh "$version"; done
     bash scripts/patroni-for-tests.sh
     bash scripts/cloud-init-for-tests.sh
     for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
