@@ -28,6 +28,7 @@ MARIADB = "mariadb|semisync_repairs::a_|runs_no_events|gtid_domain"
 OWN_SERVERS = (
     "versions::|mixed_cluster|package::|presets::|in_containers|^harness::|harness_faults::|logical_slots::"
     "|postgres_lives|postgres_18|[0-9]_moves_into|upgrades::soak::|upgrades::postgres_"
+    "|same_answers::|upgraded_too_far"
 )
 
 
@@ -54,7 +55,7 @@ def parts(is_long: bool = False) -> Iterator[Part]:
     yield Part("soak", soak, "soak", seeds)
     again, path = f"binary(faults) and not test(/{OWN_SERVERS}/) and ", os.environ["PATH"]
     # trine and the harness take the newest PostgreSQL, but the first clients and MariaDB in PATH.
-    for version in ["17", "18"]:
+    for version in ["17", "18", "19"]:
         variables = {"PATH": f"/var/cache/trine-postgresql-{version}/bin:{path}"}
         chosen = f"not test(/{MARIADB}|mysql|volume|redis/)"
         yield Part(f"postgres-{version}", again + chosen, "soak", variables)

@@ -31,6 +31,8 @@ jobs:
           - { part: postgres, version: "17", slice: 2/2 }
           - { part: postgres, version: "18", slice: 1/2 }
           - { part: postgres, version: "18", slice: 2/2 }
+          - { part: postgres, version: "19", slice: 1/2 }
+          - { part: postgres, version: "19", slice: 2/2 }
           - { part: mariadb, version: "11", slice: 1/1 }
           - { part: mysql, version: "8.0", slice: 1/1 }
           - { part: mysql, version: "8.4", slice: 1/1 }

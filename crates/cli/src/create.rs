@@ -106,6 +106,12 @@ impl ClusterPlan {
         volume.map_or(Ok(()), |volume| volume.database.check_new()).map_err(Failure::wrong_use)
     }
 
+    /// Refuses this machine's database if trine does not know its version.
+    pub(crate) fn check_version(&self) -> CliResult {
+        let refused = self.configs().next().map_or(Ok(()), trine_engine::refuse_unknown_version);
+        refused.map_err(|error| Failure::wrong_use(error.chain()))
+    }
+
     /// The configuration of every node.
     pub(crate) fn configs(&self) -> impl Iterator<Item = &Config> {
         self.nodes.iter().map(|n| &n.config)

@@ -27,6 +27,7 @@ pub(crate) async fn init(args: &InitArgs) -> CliResult {
     let mut plan = ClusterPlan::new(&wanted, dir_of)?;
     plan.check_unused(&out)?;
     plan.check_description()?;
+    plan.check_version()?;
     if let Some(config) = plan.configs().next() {
         crate::check::check_planned(config).await?;
     }

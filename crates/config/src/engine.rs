@@ -44,6 +44,7 @@ impl Fields<'_> {
         Ok(EngineConfig {
             kind,
             bin_dir,
+            allow_unknown_version: self.get("engine.allow_unknown_version")?,
             user,
             parameters,
             hba,

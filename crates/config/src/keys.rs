@@ -68,6 +68,8 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "the database. A volume carries any other one"),
     key("engine.bin_dir", Path, "", FileOnly,
         "the folder of the database's programs. By default the agent searches for them"),
+    key("engine.allow_unknown_version", Switch, "false", FileOnly,
+        "whether to run a database that is newer than all that this trine knows. It may lose data"),
     key("engine.user", Text, "", FileOnly,
         "the user that runs the database when the agent is root. By default postgres or mysql"),
     key("engine.parameters.*", Parameter, "", Database, "a setting of the database itself"),

@@ -168,6 +168,8 @@ pub struct EngineConfig {
     pub kind: EngineKind,
     /// The directory of the database's programs. `None`: the agent searches for them.
     pub bin_dir: Option<PathBuf>,
+    /// Whether a version may run that is newer than all known ones.
+    pub allow_unknown_version: bool,
     /// The operating system user that the database runs as when the agent is root. `None`: the default of the
     /// engine, for example `postgres`.
     pub user: Option<String>,

@@ -7,7 +7,7 @@ use trine_protocol::{CopyState, Epoch, NodeName};
 
 use crate::common::log_excerpt::deciding_lines;
 use crate::container_error::ContainerError;
-use crate::{CopyId, Role};
+use crate::{CopyId, NewestKnown, Role};
 
 /// Why an operation on the database did not succeed.
 #[derive(Debug, thiserror::Error)]
@@ -18,6 +18,20 @@ pub enum EngineError {
     /// The database's programs were not found.
     #[error("{0}")]
     NoBinaries(String),
+    /// The database is newer than all that trine has run with.
+    #[error(
+        "this trine knows {product} up to {series}, but not {found}, with which it may lose data: \
+         install {product} {series} or a newer trine. To try it anyway, set engine.allow_unknown_version = \
+         true in trine.toml",
+        product = newest.product,
+        series = newest.series
+    )]
+    UnknownVersion {
+        /// The newest known series.
+        newest: NewestKnown,
+        /// The version of the database.
+        found: String,
+    },
     /// There is no data directory.
     #[error("there is no data in {}", .0.display())]
     NoCopy(PathBuf),

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use trine_engine_core::EngineError;
 use trine_engine_core::common::parameters::Parameters;
+use trine_engine_core::{EngineError, NewestKnown};
 
 use crate::Dialect;
 
@@ -14,6 +14,8 @@ pub(super) struct RequiredPrograms {
     pub(super) server: &'static str,
     /// The oldest version that the engine supports.
     pub(super) oldest: (u32, u32, u32),
+    /// The newest series that the tests run.
+    pub(super) newest: NewestKnown,
     /// The product and its oldest version, for messages.
     pub(super) product: &'static str,
     /// The package that has the server.

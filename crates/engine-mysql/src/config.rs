@@ -21,6 +21,8 @@ pub struct MysqlConfig {
     pub dir: PathBuf,
     /// The folder of the database's programs. `None`: the engine looks for them.
     pub bin_dir: Option<PathBuf>,
+    /// Whether a version may run that is newer than all known ones.
+    pub allow_unknown_version: bool,
     /// The user that the database runs as, when the agent is root. `None`: `mysql`.
     pub user: Option<String>,
     /// The user's own settings, from `engine.parameters`.

@@ -30,6 +30,7 @@ pub(super) fn engine_in_old_folder(dir: &Path) -> Mysql {
         me: "n1".parse().unwrap(),
         dir: dir.to_owned(),
         bin_dir: None,
+        allow_unknown_version: false,
         user: None,
         parameters: BTreeMap::new(),
         superuser_password: "not used".to_owned(),

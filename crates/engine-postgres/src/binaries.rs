@@ -4,11 +4,14 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use trine_engine_core::EngineError;
 use trine_engine_core::common::safe_fs;
+use trine_engine_core::{EngineError, NewestKnown, version_numbers};
 
 /// The oldest major version that has everything that the engine needs.
 pub(super) const OLDEST_MAJOR: u32 = 13;
+
+/// The newest major version that the tests run.
+pub const NEWEST_KNOWN: NewestKnown = NewestKnown { product: "PostgreSQL", series: "19" };
 
 /// The programs of one major version.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,7 +22,7 @@ pub(super) struct PgBinaries {
 }
 
 impl PgBinaries {
-    /// Finds the programs for `major`. `None`: there is no data yet, and the newest version is used.
+    /// Finds the programs for `major`. `None`: there is no data yet, and the newest known version is used.
     pub(super) fn find(bin_dir: Option<&Path>, major: Option<u32>) -> Result<Self, EngineError> {
         let configured = bin_dir.map(Self::at).transpose()?;
         let found = match configured {
@@ -49,7 +52,7 @@ impl PgBinaries {
         }
     }
 
-    /// The programs for an upgrade from the version `old` to `to`, or else to the newest.
+    /// The programs for an upgrade from the version `old` to `to`, or else to the newest known one.
     pub(super) fn newer(bin_dir: Option<&Path>, old: u32, to: Option<u32>) -> Result<Self, EngineError> {
         if let Some(to) = to.filter(|to| *to <= old) {
             return Err(EngineError::Config(format!("PostgreSQL {old} runs, so {to} is no upgrade")));
@@ -64,12 +67,12 @@ impl PgBinaries {
         })
     }
 
-    /// All installed versions, the newest first.
+    /// All installed versions, the newest known one first, and the unknown ones last.
     fn all(configured: Option<Self>) -> Vec<Self> {
         let folders = configured.iter().flat_map(Self::siblings).chain(candidates());
         let mut found: Vec<Self> = configured.clone().into_iter().collect();
         found.extend(folders.filter_map(|dir| Self::at(&dir).ok()));
-        found.sort_by_key(|b| std::cmp::Reverse(b.major));
+        found.sort_by_key(|b| (!NEWEST_KNOWN.covers(&b.version), std::cmp::Reverse(b.major)));
         found
     }
 
@@ -98,10 +101,14 @@ impl PgBinaries {
         let text = String::from_utf8_lossy(&output.stdout);
         // "postgres (PostgreSQL) 15.19 (Debian 15.19-0+deb12u1)", "postgres (PostgreSQL) 18beta1"
         let version = text.split_ascii_whitespace().nth(2).unwrap_or_default();
-        let digits: String = version.chars().take_while(char::is_ascii_digit).collect();
-        let major =
-            digits.parse().map_err(|_| missing(format!("can't read the version in {:?}", text.trim())))?;
+        let major = version_numbers(version).first().copied();
+        let major = major.ok_or_else(|| missing(format!("can't read the version in {:?}", text.trim())))?;
         Ok(Self { dir: dir.to_owned(), major, version: version.to_owned() })
+    }
+
+    /// Refuses a version that trine does not know, unless this is allowed.
+    pub(super) fn known(self, is_allowed: bool) -> Result<Self, EngineError> {
+        NEWEST_KNOWN.check(&self.version, is_allowed).map(|()| self)
     }
 
     pub(super) fn program(&self, name: &str) -> PathBuf {

@@ -61,7 +61,8 @@ impl PostgresEngine {
         hba::check(&config.hba)?;
         let account = Account::find(config.user.as_deref(), Some("postgres"), "engine.user")?;
         let paths = PgPaths::prepare(&config.dir, &account, config.port)?;
-        PgBinaries::find(config.bin_dir.as_deref(), data_major(&paths.data))?;
+        PgBinaries::find(config.bin_dir.as_deref(), data_major(&paths.data))?
+            .known(config.allow_unknown_version)?;
         let guard = GuardClient::new(
             config.guard.clone(),
             &paths.run,

@@ -66,7 +66,7 @@ use paths::PgPaths;
 use session::PgSession;
 use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
-pub use binaries::installed_server;
+pub use binaries::{NEWEST_KNOWN, installed_server};
 pub use collations::{record_foreign_data, used_collations};
 pub use config::of_data::{DEFAULTS_FILE, LOCALE};
 pub use engine::PostgresEngine;
@@ -92,8 +92,10 @@ pub struct PostgresConfig {
     /// The port at which the database listens. This is also the number in the name of its unix socket.
     pub port: u16,
     /// The folder with PostgreSQL's programs. `None`: the engine looks for the programs in the version of the
-    /// data, or in the newest version when there is no data.
+    /// data, or in the newest known version when there is no data.
     pub bin_dir: Option<PathBuf>,
+    /// Whether a version may run that is newer than all known ones.
+    pub allow_unknown_version: bool,
     /// The user that runs the database when the agent is root. `None`: `postgres`.
     pub user: Option<String>,
     /// The user's own settings, until the engine is reconfigured.
@@ -212,6 +214,7 @@ impl Postgres {
             Some(b) if Some(b.major) == major && b.program("postgres").exists() => Ok(b.clone()),
             _ => {
                 let new = PgBinaries::find(self.config.bin_dir.as_deref(), major)?;
+                let new = new.known(self.config.allow_unknown_version)?;
                 *found = Some(new.clone());
                 Ok(new)
             }
@@ -220,7 +223,7 @@ impl Postgres {
 
     /// The programs for a new copy.
     fn newest_binaries(&self) -> Result<PgBinaries, EngineError> {
-        PgBinaries::find(self.config.bin_dir.as_deref(), None)
+        PgBinaries::find(self.config.bin_dir.as_deref(), None)?.known(self.config.allow_unknown_version)
     }
 
     async fn control(&self) -> Result<ControlData, EngineError> {

@@ -11,7 +11,7 @@ use crate::{EngineError, database_spec, mysql, postgres};
 /// is the checksum of its program, or the id of its image.
 ///
 /// # Errors
-/// The programs are missing, or can't be used.
+/// The programs are missing, or can't be used, or their version is unknown.
 pub async fn installed_database(
     config: &Config,
     secrets: &Secrets,
@@ -19,11 +19,28 @@ pub async fn installed_database(
     if let Some(spec) = database_spec(config, secrets)? {
         return Ok((trine_description::program_fingerprint(&spec).await.unwrap_or_default(), None));
     }
+    installed_server(config).map(|(version, server)| (version, Some(server)))
+}
+
+/// Refuses a database whose version is unknown. A machine may also have none.
+///
+/// # Errors
+/// [`EngineError::UnknownVersion`].
+pub fn refuse_unknown_version(config: &Config) -> Result<(), EngineError> {
+    match config.volume.is_none().then(|| installed_server(config)) {
+        Some(Err(error @ EngineError::UnknownVersion { .. })) => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn installed_server(config: &Config) -> Result<(String, PathBuf), EngineError> {
     let bin_dir = config.engine.bin_dir.as_deref();
-    let (version, server) = match config.engine.kind {
-        EngineKind::MySql => mysql::installed_server(Dialect::MySql, bin_dir),
-        EngineKind::MariaDb => mysql::installed_server(Dialect::MariaDb, bin_dir),
-        _ => postgres::installed_server(bin_dir, &config.data_dir()),
-    }?;
-    Ok((version, Some(server)))
+    let of = |dialect: Dialect| (dialect.newest_known(), mysql::installed_server(dialect, bin_dir));
+    let (newest, found) = match config.engine.kind {
+        EngineKind::MySql => of(Dialect::MySql),
+        EngineKind::MariaDb => of(Dialect::MariaDb),
+        _ => (postgres::NEWEST_KNOWN, postgres::installed_server(bin_dir, &config.data_dir())),
+    };
+    let (version, server) = found?;
+    newest.check(&version, config.engine.allow_unknown_version).map(|()| (version, server))
 }

@@ -8,7 +8,7 @@ pub mod guard;
 mod installed;
 mod open;
 
-pub use installed::installed_database;
+pub use installed::{installed_database, refuse_unknown_version};
 pub use open::{database_spec, engine, engine_in};
 pub use trine_engine_core::common::copy_log::has_lost_log;
 pub use trine_engine_core::{

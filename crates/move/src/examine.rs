@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use trine_engine::mysql::move_checks::{of_data, of_old_server};
-use trine_engine::postgres::missing_libraries;
 use trine_engine::postgres::move_checks::{DATABASES, LIBRARIES, OF_EACH_DATABASE, OF_OLD_SERVER};
+use trine_engine::postgres::{NEWEST_KNOWN, missing_libraries};
 use trine_engine_core::{Finding, MoveCheck};
 use trine_protocol::MoveOrders;
 
@@ -15,16 +15,28 @@ use crate::server::Server;
 use crate::{mysql, postgres};
 
 impl MovePlan {
-    /// Changes nothing. `is_logical`: by subscriptions, even if streaming would do.
+    /// Changes nothing. `is_logical`: by subscriptions, even if streaming would do. `allows_unknown` is
+    /// `engine.allow_unknown_version`.
     ///
     /// # Errors
     /// The server does not answer, or this machine lacks PostgreSQL.
-    pub async fn of(server: &Server, orders: &MoveOrders, is_logical: bool) -> Result<Self, MoveInError> {
+    pub async fn of(
+        server: &Server,
+        orders: &MoveOrders,
+        is_logical: bool,
+        allows_unknown: bool,
+    ) -> Result<Self, MoveInError> {
         let mut plan = match server.dialect {
             None => Box::pin(postgres::requirements::plan(server, orders, is_logical)).await?,
             Some(dialect) => Box::pin(mysql::requirements::plan(server, dialect, orders)).await?,
         };
         plan.settings.retain(|name, _| !orders.own_settings.contains(name));
+        let (newest, query) = match server.dialect {
+            None => (NEWEST_KNOWN, "show server_version"),
+            Some(dialect) => (dialect.newest_known(), "select version()"),
+        };
+        let version = server.open(None).await?.row(query).await?.text(0);
+        plan.obstacles.extend(newest.check(&version, allows_unknown).err().map(|error| error.chain()));
         Ok(plan)
     }
 }
@@ -92,7 +104,7 @@ pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, 
     }
     let mut all: Vec<_> =
         found.into_iter().map(|(check, places)| (check.finding(places.clone()), places)).collect();
-    match MovePlan::of(server, &MoveOrders::default(), is_logical).await {
+    match MovePlan::of(server, &MoveOrders::default(), is_logical, false).await {
         Ok(MovePlan { way, settings, obstacles, .. }) => {
             let why = format!("The cluster would follow the server by {way}.");
             let settings: Vec<String> =

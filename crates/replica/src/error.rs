@@ -93,8 +93,9 @@ impl ReplicaError {
     pub(crate) fn is_fatal(&self) -> bool {
         matches!(
             self,
-            Self::Engine(EngineError::Config(_) | EngineError::NoBinaries(_))
-                | Self::Store(StoreError::NewerFormat(_))
+            Self::Engine(
+                EngineError::Config(_) | EngineError::NoBinaries(_) | EngineError::UnknownVersion { .. }
+            ) | Self::Store(StoreError::NewerFormat(_))
         )
     }
 }

@@ -18,7 +18,7 @@ use trine_engine_core::{CopyId, MajorUpgrade};
 use trine_platform::shorten;
 use trine_protocol::{ClusterState, SpecificationEdit};
 
-use super::versions::{numbers, running_database};
+use super::versions::running_database;
 use super::{MAX_TEXT, POLL_INTERVAL, advance, edit_for, revise, serves, until};
 use crate::node::Node;
 
@@ -156,7 +156,7 @@ async fn outcome(node: &Node, order: &UpgradeOrder) -> UpgradeStage {
         // An order may be cancelled before the primary has stepped down for it.
         let decides = state.epoch > order.epoch || order.stage != UpgradeStage::Converting;
         if decides && serves(node, &state) {
-            match numbers(&running_database(node).await).first().copied() {
+            match trine_engine_core::version_numbers(&running_database(node).await).first().copied() {
                 None => {}
                 major if major == order.major => return UpgradeStage::Finishing,
                 Some(_) => return UpgradeStage::Stopped,

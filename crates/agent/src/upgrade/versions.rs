@@ -9,6 +9,7 @@ use trine_clone::CloneFolder;
 use trine_config::EngineKind;
 use trine_engine_core::guard::own_program;
 use trine_engine_core::measurements::short_version;
+use trine_engine_core::version_numbers;
 
 use crate::node::Node;
 
@@ -69,14 +70,9 @@ pub(super) async fn running_database(node: &Node) -> String {
     if node.config().volume.is_some() { version } else { short_version(&version).to_owned() }
 }
 
-/// The numbers in a version such as `8.4.6` or `18beta1`.
-pub(super) fn numbers(version: &str) -> Vec<u32> {
-    version.split(|c: char| !c.is_ascii_digit()).map_while(|number| number.parse().ok()).collect()
-}
-
 /// Whether a restart converts the data, so that the running version can't read it any more.
 pub(super) fn is_new_series(kind: EngineKind, running: &str, installed: &str) -> bool {
-    let (old, new) = (numbers(running), numbers(installed));
+    let (old, new) = (version_numbers(running), version_numbers(installed));
     matches!(kind, EngineKind::MySql | EngineKind::MariaDb) && !old.is_empty() && new.get(..2) > old.get(..2)
 }
 
@@ -98,7 +94,7 @@ pub(super) fn installed(versions: &NodeVersions) -> String {
 /// Refuses a version of the database that a restart can't bring.
 pub(super) fn check_restart(kind: EngineKind, database: &ProgramVersions) -> Result<(), String> {
     let ProgramVersions { running, installed, .. } = database;
-    let (old, new) = (numbers(running), numbers(installed));
+    let (old, new) = (version_numbers(running), version_numbers(installed));
     let major = if kind == EngineKind::Postgres { ..1 } else { ..2 };
     let is_major = old.get(major) != new.get(major);
     let why = match kind {

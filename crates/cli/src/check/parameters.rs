@@ -22,7 +22,7 @@ use crate::failure::{Failure, error_chain};
 const MAX_REFUSALS: usize = 20;
 
 pub(super) enum Cause {
-    /// trine forbids the setting, or its name is misspelt.
+    /// trine forbids the setting or the version, or a name is misspelt.
     Certain,
     /// This version of the database refuses the value.
     Value,
@@ -95,6 +95,7 @@ pub(super) async fn refusals(config: &Config, node: Option<&Path>) -> Vec<Refusa
                 Cause::UnknownName
             }
             EngineError::Config(_) if is_open => Cause::Value,
+            EngineError::UnknownVersion { .. } => Cause::Certain,
             EngineError::StartRefused { .. } => Cause::NotTried,
             _ => Cause::Machine,
         };

@@ -131,8 +131,10 @@ impl Source {
         orders.own_settings =
             chosen.into_iter().flatten().map(|(name, _)| name.to_lowercase().replace('-', "_")).collect();
         orders.excluded_databases.clone_from(&args.exclude_database);
+        let allows_unknown =
+            own.get("engine").and_then(|engine| engine.get("allow_unknown_version")?.as_bool());
         let MovePlan { engine, source, way, settings, mut obstacles, .. } =
-            MovePlan::of(&server, &orders, args.logical).await?;
+            MovePlan::of(&server, &orders, args.logical, allows_unknown == Some(true)).await?;
         let mut settings: Vec<String> = settings
             .into_iter()
             .map(|(name, value)| format!("engine.parameters.{name}={}", toml::Value::from(value)))
@@ -145,7 +147,7 @@ impl Source {
         }
         if !obstacles.is_empty() {
             let lines: String =
-                obstacles.iter().map(|why| format!("\n  {}", crate::print::inline(why))).collect();
+                obstacles.iter().flat_map(|why| why.lines()).flat_map(|line| ["\n  ", line]).collect();
             return Err(Failure::not_safe(format!("the server can't be followed by {way}:{lines}"))
                 .hint("nothing was changed"));
         }

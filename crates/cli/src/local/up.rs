@@ -196,6 +196,7 @@ async fn create_cluster(
         ports::check(config)?;
     }
     plan.check_description()?;
+    plan.check_version()?;
     let mut record = ClusterRecord {
         cluster: name,
         cluster_id: plan.cluster_id.clone(),

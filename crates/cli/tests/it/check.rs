@@ -154,3 +154,32 @@ fn a_cache_must_fit_into_the_memory() {
     let (code, said) = trine(&["check", "--config", folder.file("trine.toml").to_str().unwrap()]);
     assert!(code == 1 && said.contains("shared_buffers is 7000GB"), "{said}");
 }
+
+#[test]
+fn an_unknown_version_is_refused_unless_it_is_allowed() {
+    for (engine, server, version, others) in [
+        (
+            "postgres",
+            "postgres",
+            "postgres (PostgreSQL) 99.1",
+            "initdb pg_basebackup pg_rewind pg_controldata",
+        ),
+        ("mysql", "mysqld", "mysqld  Ver 99.1.0 for Linux", ""),
+    ] {
+        let (programs, folder) = (Folder::new(), Folder::new());
+        for name in others.split_whitespace().chain([server]) {
+            let path = programs.0.path().join(name);
+            fs::write(&path, format!("#!/bin/sh\necho '{version}'\n")).unwrap();
+            fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+        }
+        let bin_dir = format!("--set=engine.bin_dir={}", programs.0.path().display());
+        let (code, said) = folder.init("192.0.2.1", &["--engine", engine, &bin_dir]);
+        assert!(code == 2 && said.contains("but not 99.1") && !folder.file("").exists(), "{said}");
+        let allowed = ["--engine", engine, &bin_dir, "--set=engine.allow_unknown_version=true"];
+        assert_eq!(folder.init("127.0.0.1", &allowed).0, 0);
+        let file = folder.file("trine.toml");
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace("version = true", "version = false"))
+            .unwrap();
+        folder.expect("", &[(None, "but not 99.1")]);
+    }
+}

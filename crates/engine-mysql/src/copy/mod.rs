@@ -147,6 +147,7 @@ impl Mysql {
         if !self.paths.data.exists() || !self.check_room().await.is_err_and(|e| e.is_no_space()) {
             return Ok(false);
         }
+        self.check_installed()?;
         self.refuse_foreign_data()?;
         self.remove_new_copy().await?;
         self.save_diverged_log().await?;
@@ -174,6 +175,7 @@ impl Mysql {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
         let _one = self.copy_lock.lock().await;
+        self.check_installed()?;
         self.refuse_foreign_data()?;
         let fresh = &self.paths.fresh;
         self.remove_new_copy().await?;

@@ -108,6 +108,12 @@ impl Dialect {
         }
     }
 
+    /// The newest series that the tests run.
+    #[must_use]
+    pub const fn newest_known(self) -> trine_engine_core::NewestKnown {
+        self.programs().newest
+    }
+
     pub(super) const fn programs(self) -> &'static RequiredPrograms {
         match self {
             Self::MariaDb => &mariadb::PROGRAMS,

@@ -30,6 +30,7 @@ impl Mysql {
     /// `has_clients`: see `Engine::move_in`.
     pub(crate) async fn adopt(&self, from: &Path, has_clients: bool) -> Result<AdoptionResult, EngineError> {
         let _lock = self.operation_lock.lock().await;
+        self.check_installed()?;
         let refuse = |why: String| EngineError::AdoptRefused { path: from.to_owned(), why };
         let adoption =
             match Adoption::resume(from, &self.paths.adopting, (self.copy_state(), &self.paths.data))? {

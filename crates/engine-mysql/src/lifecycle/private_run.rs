@@ -47,6 +47,7 @@ impl Mysql {
         purpose: Purpose,
         more: &[impl AsRef<OsStr>],
     ) -> Result<Child, EngineError> {
+        self.check_installed()?;
         let log = self.account.create_log(&self.private_log())?;
         remove_file(&self.paths.private_socket())?;
         let program = self.binaries.server();

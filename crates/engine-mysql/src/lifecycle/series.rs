@@ -9,6 +9,7 @@ use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 
 use super::adopt::major_minor;
+use crate::binaries::installed_server;
 use crate::dialect::Dialect;
 use crate::session::column;
 use crate::settings::{normalize_name, same_value};
@@ -26,6 +27,13 @@ const OLD_PASSWORDS: &str =
     "select concat(quote(user), '@', quote(host)) from mysql.user where plugin = 'mysql_native_password'";
 
 impl Mysql {
+    /// Refuses programs of an unknown series, which would convert the data. Packages may be upgraded at any
+    /// time, so each use of the data asks again.
+    pub(crate) fn check_installed(&self) -> Result<(), EngineError> {
+        let (version, _) = installed_server(self.config.dialect, self.config.bin_dir.as_deref())?;
+        self.config.dialect.newest_known().check(&version, self.config.allow_unknown_version)
+    }
+
     /// MySQL 8.4 switches `mysql_native_password` off, and 9 does not have it.
     pub(crate) async fn check_version(&self, installed: &str) -> Result<(), EngineError> {
         let keeps_plugin = |(name, value): (&String, &String)| {

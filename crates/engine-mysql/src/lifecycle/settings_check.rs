@@ -22,6 +22,7 @@ impl Mysql {
     /// Returns the program's warnings.
     pub(crate) async fn validate_settings(&self, mut parameters: Parameters) -> Result<String, EngineError> {
         let _lock = self.trial_lock.lock().await;
+        self.check_installed()?;
         parameters.retain(|name, _| !name.contains(COMPONENT_SEPARATOR));
         if parameters.is_empty() {
             return Ok(String::new());

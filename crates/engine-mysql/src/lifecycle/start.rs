@@ -169,6 +169,7 @@ impl Mysql {
         let runs = self.database_pid().is_ok() || self.guard.attach(vec![self.paths.data.clone()]).await?;
         let begins = !runs || self.restart_if_refused().await?;
         if begins {
+            self.check_installed()?;
             let has_crashed = self.has_crashed();
             self.standby_registry.close();
             self.close_receiver_proxy().await;

@@ -54,7 +54,7 @@ impl Postgres {
             ));
         }
         let binaries = match PgBinaries::find(self.config.bin_dir.as_deref(), Some(major)) {
-            Ok(binaries) => binaries,
+            Ok(binaries) => binaries.known(self.config.allow_unknown_version)?,
             Err(e) => return refuse(e.to_string()),
         };
         check_owner(&self.account, from)?;

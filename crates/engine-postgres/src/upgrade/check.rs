@@ -25,6 +25,7 @@ const LIBRARIES: &str = "select list from (select probin from pg_proc where oid 
 impl Postgres {
     pub(super) async fn check_upgrade(&self, to: Option<u32>) -> Result<u32, EngineError> {
         let new = PgBinaries::newer(self.config.bin_dir.as_deref(), self.binaries()?.major, to)?;
+        let new = new.known(self.config.allow_unknown_version)?;
         let session = self.new_session().await?;
         let mut obstacles = texts(&session, OBSTACLES).await?;
         obstacles.extend(self.unlogged_obstacle().await?);

@@ -83,6 +83,11 @@ fn postgres_18() {
 }
 
 #[test]
+fn postgres_19() {
+    fails_over_and_is_restored(TestDatabase::Postgres, "postgresql-19", "PostgreSQL 19");
+}
+
+#[test]
 fn mariadb_11() {
     fails_over_and_is_restored(TestDatabase::Mariadb, "mariadb-11", "11.");
 }

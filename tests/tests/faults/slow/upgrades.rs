@@ -247,6 +247,102 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
     Ok(())
 }
 
+/// The programs of `real`, but the server's version passes through the script of sed in the file `claim`.
+fn install_claiming(folder: &Path, real: &Path, server: &Path, claim: &str) -> Result<()> {
+    let wrapper = folder.join(server.file_name().context("no name")?);
+    for entry in fs::read_dir(real)?.flatten().filter(|entry| Some(&*entry.file_name()) != server.file_name())
+    {
+        symlink(entry.path(), folder.join(entry.file_name()))?;
+    }
+    let (server, file) = (server.display(), folder.join("claim"));
+    let version = format!("case $* in *--version) {server} -V | sed -f {}; exit; esac", file.display());
+    fs::write(&wrapper, format!("#!/bin/sh\n{version}\nexec {server} \"$@\"\n"))?;
+    fs::write(&file, claim)?;
+    [folder, &wrapper]
+        .iter()
+        .try_for_each(|path| Ok(fs::set_permissions(path, PermissionsExt::from_mode(0o755))?))
+}
+
+fn mariadb_that_claims(claim: &str) -> Result<tempfile::TempDir> {
+    let folder = tempfile::tempdir_in("/tmp")?;
+    install_claiming(folder.path(), "/usr/bin".as_ref(), "/usr/sbin/mariadbd".as_ref(), claim)
+        .map(|()| folder)
+}
+
+#[test]
+fn postgres_18_becomes_19_but_not_the_unknown_20() -> Result<()> {
+    let (folder, store) = (tempfile::tempdir_in("/tmp")?, TestStore::create("to19")?);
+    let (unknown, real) = (folder.path().join("pg20"), std::path::PathBuf::from(programs(19)));
+    fs::set_permissions(folder.path(), PermissionsExt::from_mode(0o755))?;
+    [18, 19]
+        .iter()
+        .try_for_each(|major| symlink(programs(*major), folder.path().join(format!("pg{major}"))))?;
+    fs::create_dir(&unknown)?;
+    install_claiming(&unknown, &real, &real.join("postgres"), "s/) 19[^ ]*/) 20.1/")?;
+    let options = Options::network().set(&format!("engine.bin_dir={}/pg18", folder.path().display()));
+    scenario("to19", &store.options(options.set("engine.parameters.max_locks_per_transaction=100")), |s| {
+        let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        wait_restorable(cluster)?;
+        refused(cluster, &["--major", "20"], "knows PostgreSQL up to 19, but not 20.1")?;
+        cluster.trine_ok(&["upgrade", "--major", "--yes"])?;
+        cluster.wait_healthy()?;
+        ensure!(NODES.iter().all(|node| has_major(cluster, node, "19")));
+        ensure!(cluster.parameter("n1", "max_locks_per_transaction")? == "200");
+        cluster.trine_ok(&["set", "--yes", "engine.parameters.work_mem=9MB"])?;
+        let (epoch, primary) = (cluster.status()?.epoch, cluster.primary()?);
+        cluster.kill_node(&primary)?;
+        cluster.wait_new_primary(epoch)?;
+        writer.wait_acked(20)?;
+        cluster.start_node(&primary)?;
+        wait_restorable(cluster)?;
+        checks::not_rebuilt(cluster)
+    });
+    Ok(())
+}
+
+#[test]
+fn a_mariadb_that_was_upgraded_too_far_does_not_touch_the_data() -> Result<()> {
+    let folder = mariadb_that_claims("")?;
+    let options = Options::network().with(TestDatabase::Mariadb);
+    scenario("too-far", &options.set(&format!("engine.bin_dir={}", folder.path().display())), |s| {
+        let (cluster, _writer) = (&s.cluster, s.light_writer()?);
+        wait_event(cluster, &["feature level 4:"], WITHIN)?;
+        let (status, words) = (cluster.wait_healthy()?, "knows MariaDB up to 11.8, but not 12.3.1");
+        fs::write(folder.path().join("claim"), "s/Ver [0-9.]*/Ver 12.3.1/")?;
+        refused(cluster, &[], words)?;
+        let standby = &status.standbys()[0];
+        let says_so = || {
+            cluster.wait_status(words, WITHIN, |status| {
+                status.node(standby).and_then(|node| node.problem.as_ref()).is_some_and(|p| p.contains(words))
+            })
+        };
+        let pid = status.node(standby).and_then(|node| node.database_pid).context("no database")?;
+        trine_tests::process::kill(pid)?;
+        says_so()?;
+        let list = || {
+            let mut find = std::process::Command::new("find");
+            trine_tests::namespace::run(
+                find.arg(cluster.node(standby).data()).args(["-printf", "%p %i %T@\n"]),
+            )
+        };
+        let files = list()?;
+        cluster.kill_node(standby)?;
+        cluster.start_node(standby)?;
+        let agent = Some(cluster.agent(standby)?);
+        cluster.wait_status("the new agent", WITHIN, |s| {
+            s.node(standby).is_some_and(|n| n.agent_pid == agent)
+        })?;
+        says_so()?;
+        ensure!(list()? == files, "the data has changed");
+        cluster.kill_node(standby)?;
+        edit(cluster, standby, ("engine", "allow_unknown_version"), true)?;
+        cluster.start_node(standby)?;
+        checks::not_rebuilt(cluster)?;
+        Ok(fs::write(folder.path().join("claim"), "")?)
+    });
+    Ok(())
+}
+
 mod soak {
     use trine_tests::mariadb::NodeSession;
     use trine_tests::store::store_status;
@@ -382,17 +478,7 @@ mod soak {
 
     #[test]
     fn an_older_mariadb_does_not_follow_a_newer_one() -> Result<()> {
-        // The same server, which only claims to be newer.
-        let folder = tempfile::tempdir_in("/tmp")?;
-        for entry in fs::read_dir("/usr/bin")?.flatten().filter(|e| e.file_name() != "mariadbd") {
-            symlink(entry.path(), folder.path().join(entry.file_name()))?;
-        }
-        let server = folder.path().join("mariadbd");
-        let claim = "[ \"$2\" = --version ] && /usr/sbin/mariadbd -V | sed 's/-MariaDB/9&/' && exit";
-        fs::write(&server, format!("#!/bin/sh\n{claim}\nexec /usr/sbin/mariadbd \"$@\"\n"))?;
-        for path in [folder.path(), &server] {
-            fs::set_permissions(path, PermissionsExt::from_mode(0o755))?;
-        }
+        let folder = mariadb_that_claims("s/-MariaDB/9&/")?;
         scenario("m-rolled", &Options::network().with(TestDatabase::Mariadb), |s| {
             let (cluster, _writer) = (&s.cluster, s.light_writer()?);
             wait_event(cluster, &["feature level 4:"], WITHIN)?;

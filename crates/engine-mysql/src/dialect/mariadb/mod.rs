@@ -16,7 +16,7 @@ use trine_protocol::Epoch;
 
 pub(crate) use self::gtid::{Gtid, last_in_list};
 pub(super) use self::settings::SETTING_RULES;
-use trine_engine_core::EngineError;
+use trine_engine_core::{EngineError, NewestKnown};
 
 use crate::binaries::RequiredPrograms;
 use crate::binlog_format::kind::MARIADB_GTID;
@@ -90,6 +90,7 @@ pub(super) const PROGRAMS: RequiredPrograms = RequiredPrograms {
     server: "mariadbd",
     // Since this version, MariaDB can cut off the end of its log that nobody has acknowledged: MDEV-33465.
     oldest: (10, 11, 9),
+    newest: NewestKnown { product: "MariaDB", series: "11.8" },
     product: "MariaDB 10.11.9 or later",
     package: "mariadb-server",
     is_product: |text| text.contains("MariaDB"),

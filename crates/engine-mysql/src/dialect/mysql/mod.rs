@@ -16,7 +16,7 @@ use trine_protocol::Epoch;
 
 pub(crate) use self::gtid_set::{EPOCH_UUID, GtidSet};
 pub(super) use self::settings::SETTING_RULES;
-use trine_engine_core::EngineError;
+use trine_engine_core::{EngineError, NewestKnown};
 
 use crate::binaries::RequiredPrograms;
 use crate::dialect_info::{DataDirectoryFormat, DialectInfo};
@@ -95,6 +95,7 @@ pub(super) const PROGRAMS: RequiredPrograms = RequiredPrograms {
     server: "mysqld",
     // From this version on, the names of settings and status variables say source and replica.
     oldest: (8, 0, 26),
+    newest: NewestKnown { product: "MySQL", series: "9.7" },
     product: "MySQL 8.0.26 or later",
     package: "mysql-server",
     is_product: |text| !text.contains("MariaDB"),

@@ -111,6 +111,7 @@ impl Cluster {
             address: "127.0.0.1".parse().unwrap(),
             port: free_port(),
             bin_dir: None,
+            allow_unknown_version: false,
             user: None,
             parameters: BTreeMap::from([("shared_buffers".into(), "16MB".into())]),
             hba: Vec::new(),

@@ -99,6 +99,7 @@ impl Cluster {
             dialect: self.dialect,
             dir: self.dir.path().join(name),
             bin_dir: (self.dialect == Dialect::MySql).then(mysql_folder),
+            allow_unknown_version: false,
             user: None,
             parameters: BTreeMap::new(),
             superuser_password: PASSWORD.into(),
