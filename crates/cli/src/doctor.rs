@@ -27,7 +27,7 @@ pub(crate) async fn doctor(args: &args::DoctorArgs) -> CliResult {
 fn lines(found: &Findings, colors: Colors) -> Vec<String> {
     let mut lines = Vec::new();
     for finding in &found.findings {
-        lines.extend(describe(finding, colors));
+        lines.extend(describe(finding, false, colors));
         lines.push(String::new());
     }
     let count = |severity, word: &str| {
@@ -43,7 +43,8 @@ fn lines(found: &Findings, colors: Colors) -> Vec<String> {
     lines
 }
 
-pub(crate) fn describe(f: &ClusterFinding, colors: Colors) -> Vec<String> {
+/// `is_list`: each place begins a line. Its further lines are statements to paste, and are not wrapped.
+pub(crate) fn describe(f: &ClusterFinding, is_list: bool, colors: Colors) -> Vec<String> {
     let (word, colored) = match f.severity {
         FindingSeverity::Warning => ("warning", colors.warning("warning")),
         FindingSeverity::Note => ("note", colors.dim("note")),
@@ -53,21 +54,21 @@ pub(crate) fn describe(f: &ClusterFinding, colors: Colors) -> Vec<String> {
     let mut head = print::wrap(&format!("{}{at}", f.what), WIDTH - INDENT, 0).into_iter();
     let first = head.next().unwrap_or_default();
     let mut lines = vec![format!("{colored}{gap}{}", colors.bold(&first))];
-    let mut below = |text: &str| {
-        lines.extend(
-            print::wrap(text, WIDTH - INDENT, 0)
-                .into_iter()
-                .map(|line| format!("{}{line}", " ".repeat(INDENT))),
-        );
-    };
-    head.for_each(|line| below(&line));
+    let indented = |line: &str| format!("{}{line}", " ".repeat(INDENT));
+    let below = |text: &str| print::wrap(text, WIDTH - INDENT, 0).into_iter().map(|line| indented(&line));
+    lines.extend(head.map(|line| indented(&line)));
     let more = (f.more > 0).then(|| format!("and {} more", f.more));
     let places: Vec<String> = f.places.iter().cloned().chain(more).collect();
-    if !places.is_empty() {
-        below(&places.join(", "));
+    if is_list {
+        for mut place in places.iter().map(|place| place.lines()) {
+            lines.extend(place.next().into_iter().flat_map(below));
+            lines.extend(place.map(|statement| indented(&format!("    {statement}"))));
+        }
+    } else if !places.is_empty() {
+        lines.extend(below(&places.join(", ")));
     }
-    below(&f.why);
-    below(&format!("→ {}", f.remedy));
+    lines.extend(below(&f.why));
+    lines.extend(below(&format!("→ {}", f.remedy)));
     lines
 }
 
@@ -103,6 +104,15 @@ mod tests {
         assert_eq!(lines[0], "warning  tables without a primary key on n1");
         assert!(lines.iter().any(|l| l.contains("and 3 more")));
         assert_eq!(lines.last().unwrap(), "1 warning, 1 note; examined n1, n2");
+    }
+
+    #[test]
+    fn a_statement_stays_on_one_line() {
+        let statement = format!("alter table {} replica identity full;", "t".repeat(WIDTH));
+        let places = vec![format!("t has no key\n{statement}"), "u is unlogged".to_owned()];
+        let finding = ClusterFinding { places, ..finding(FindingSeverity::Warning, 0) };
+        let lines = describe(&finding, true, Colors::none());
+        assert!(lines[1..4].iter().map(|line| line.trim()).eq(["t has no key", &statement, "u is unlogged"]));
     }
 
     #[test]

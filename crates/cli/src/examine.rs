@@ -12,11 +12,7 @@ use crate::{doctor, print};
 
 pub(crate) async fn examine(args: &ExamineArgs) -> CliResult {
     let server = Server::at(&args.url, args.bin_dir.as_deref()).await?;
-    let mut findings = Box::pin(trine_move::examine(&server, args.logical)).await?;
-    findings
-        .iter_mut()
-        .flat_map(|finding| &mut finding.places)
-        .for_each(|place| *place = print::inline(place));
+    let findings = Box::pin(trine_move::examine(&server, args.logical)).await?;
     let warnings = findings.iter().filter(|finding| finding.severity == Severity::Warning).count();
     if args.json {
         print::json(&json!({ "findings": findings }));
@@ -25,7 +21,7 @@ pub(crate) async fn examine(args: &ExamineArgs) -> CliResult {
             let severity =
                 if severity == Severity::Warning { FindingSeverity::Warning } else { FindingSeverity::Note };
             let finding = ClusterFinding { severity, what, nodes: Vec::new(), places, more, why, remedy };
-            print::line(doctor::describe(&finding, Colors::stdout()).join("\n") + "\n");
+            print::line(doctor::describe(&finding, true, Colors::stdout()).join("\n") + "\n");
         }
     }
     if warnings > 0 {

@@ -11,6 +11,8 @@ use crate::server::Row;
 const DEFINITION: &str = "definition";
 /// The column with the name of the table that an object is a part of.
 const PARENT: &str = "parent";
+/// The values of a column with one of these words in its name are not shown.
+const SECRET: [&str; 5] = ["password", "secret", "authentication", "conninfo", "options"];
 
 /// The objects of one kind, by their names. The error says why they can't be read.
 pub(crate) type Section = Result<BTreeMap<String, Row>, String>;
@@ -106,18 +108,35 @@ impl Catalog {
 }
 
 fn unequal(kind: &str, a: &Row, b: &Row, spellings: &BTreeSet<u64>) -> Option<String> {
-    // Other values may be secret.
     if kind == "setting" {
         return Some(format!(" is '{}' on the source, and '{}' here", a.text(1), b.text(1)));
     }
-    let differs = |name: &&String| {
+    let difference = |name: &String| {
         let (ours, theirs) = (a.named(name), b.named(name));
         let is_spelling =
-            *name == DEFINITION && ours.zip(theirs).is_some_and(|pair| spellings.contains(&digest(&pair)));
-        b.names.contains(name) && ours != theirs && !is_spelling
+            name == DEFINITION && ours.zip(theirs).is_some_and(|pair| spellings.contains(&digest(&pair)));
+        let is_secret = SECRET.iter().any(|word| name.to_lowercase().contains(word));
+        (b.names.contains(name) && ours != theirs && !is_spelling)
+            .then(|| if is_secret { name.clone() } else { format!("{name} ({})", both(ours, theirs)) })
     };
-    let names: Vec<&str> = a.names.iter().filter(differs).map(String::as_str).collect();
-    (!names.is_empty()).then(|| format!(" differs in {}", names.join(", ")))
+    let all: Vec<String> = a.names.iter().filter_map(difference).collect();
+    (!all.is_empty()).then(|| format!(" differs in {}", all.join(", ")))
+}
+
+/// Shows long values from just before the place where they part.
+fn both(ours: Option<&[u8]>, theirs: Option<&[u8]>) -> String {
+    const SHOWN: usize = 80;
+    let [ours, theirs] = [ours, theirs].map(|value| value.map(String::from_utf8_lossy));
+    let pair = ours.as_ref().zip(theirs.as_ref());
+    let equal = pair.map_or(0, |(a, b)| a.chars().zip(b.chars()).take_while(|(a, b)| a == b).count());
+    let from = equal.saturating_sub(SHOWN / 2);
+    let [ours, theirs] = [ours, theirs].map(|value| {
+        let Some(text) = value else { return "null".to_owned() };
+        let [before, after] =
+            [from > 0, text.chars().count() > from + SHOWN].map(|is_cut| if is_cut { "…" } else { "" });
+        format!("'{before}{}{after}'", text.chars().skip(from).take(SHOWN).collect::<String>())
+    });
+    format!("{ours} on the source, {theirs} here").replace('\n', " ")
 }
 
 #[cfg(test)]
@@ -140,9 +159,28 @@ mod tests {
         let found = |copy| {
             source.differences(&views(copy), &spellings).into_iter().map(|(a, b)| a + &b).collect::<Vec<_>>()
         };
-        assert_eq!(found(Ok(&[["v", "select a", "y"]])), ["view d.v differs in owner"]);
-        assert_eq!(found(Ok(&[["v", "select b", "x"]])), ["view d.v differs in definition"]);
+        assert_eq!(
+            found(Ok(&[["v", "select a", "y"]])),
+            ["view d.v differs in owner ('x' on the source, 'y' here)"]
+        );
+        assert_eq!(
+            found(Ok(&[["v", "select b", "x"]])),
+            ["view d.v differs in definition ('select t.a' on the source, 'select b' here)"]
+        );
         assert_eq!(found(Ok(&[["w", "", ""]])), ["view d.v is missing", "view d.w is only in the cluster"]);
+    }
+
+    #[test]
+    fn a_difference_shows_where_long_values_part_and_no_secret() {
+        let row = |end: &str| Row {
+            names: ["body", "Password"].map(String::from).into(),
+            values: [format!("{}{end}", "é".repeat(500)), end.to_owned()].map(|v| Some(v.into())).into(),
+        };
+        let (found, kept) = (unequal("", &row("1"), &row("2"), &BTreeSet::new()), "é".repeat(40));
+        assert_eq!(
+            found.unwrap(),
+            format!(" differs in body ('…{kept}1' on the source, '…{kept}2' here), Password")
+        );
     }
 
     #[test]
