@@ -227,6 +227,8 @@ mod tests {
             ("skip_log_bin", "ON"),
             ("slave-skip-errors", "all"),
             ("replicate_do_db", "app"),
+            ("loose-binlog-storage-engine", "innodb"),
+            ("binlog_directory", "/far"),
             ("a b", "1"),
             ("max_connections", "1\nsync_binlog = 0"),
         ] {

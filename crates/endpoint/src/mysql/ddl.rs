@@ -11,7 +11,7 @@ use super::capabilities::ServerFlavor;
 use super::command::code::PREPARE;
 use super::command::query_text;
 use super::exchange::exchange;
-use super::own_command::failing_if;
+use super::own_command::{IS_READ_ONLY, failing_if};
 use super::protocol::ProtocolState;
 use super::tokens::{CONDITIONAL, is_one_of, split_prefix, tokens, unquote};
 use crate::Conn;
@@ -421,7 +421,7 @@ impl ProtocolState {
             let text = format!("standbys would run this without your {name}: {remedy}");
             (format!("({value} <=> @@global.{name}) = 0"), refusal(UNSAFE_STATEMENT, &text))
         };
-        let for_xa = found.has_xa.then(|| ("@@global.read_only".into(), refusal(READ_ONLY, XA_ON_STANDBY)));
+        let for_xa = found.has_xa.then(|| (IS_READ_ONLY.into(), refusal(READ_ONLY, XA_ON_STANDBY)));
         // A row means yes, whatever character set and limit the session has. The error for a setting that
         // this version lacks has no row.
         let ask = |(condition, refusal)| {

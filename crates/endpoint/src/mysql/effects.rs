@@ -322,7 +322,7 @@ impl EffectScan {
     }
 
     fn set(&mut self, words: &[&[u8]]) -> Option<()> {
-        const SYNTAX: [&str; 7] = [
+        const SYNTAX: [&str; 8] = [
             "sql_mode",
             "character_set_results",
             "old_mode",
@@ -330,6 +330,7 @@ impl EffectScan {
             "character_set_connection",
             "collation_connection",
             "div_precision_increment",
+            "path",
         ];
         const TRANSACTION: [&str; 4] =
             ["transaction_isolation", "transaction_read_only", "tx_isolation", "tx_read_only"];
@@ -414,10 +415,13 @@ mod tests {
             ),
             ("create procedure p() begin set a = 1; unlock tables; end", Effect::Definition),
             ("execute immediate concat('a', 'b')", HIDDEN),
+            ("set session authorization app", HIDDEN),
+            ("set path 'sys'", HIDDEN),
             ("select \"a\\\", @b := 1", HIDDEN),
         ] {
             assert_eq!(effects_of(text.as_bytes(), true), [effect], "{text}");
         }
         assert!(effects_of(b"/*!99999 unlock tables */", true).contains(&HIDDEN));
+        assert!(effects_of(b"set @@path = 'sys'", true).contains(&Effect::Syntax(None)));
     }
 }

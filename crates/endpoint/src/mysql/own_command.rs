@@ -9,6 +9,9 @@ use super::capabilities::Capabilities;
 /// What the `init_connect` of a standby begins with: see the engine's `standby_sessions.rs`.
 const BEGIN_SESSION_CALL: &str = "call trine.begin_session()";
 
+/// From MariaDB 12 on, `read_only` is an enum. As a condition, each of its values would be false.
+pub(super) const IS_READ_ONLY: &str = "CONCAT(@@global.read_only) NOT IN ('0', 'OFF')";
+
 /// The error of [`failing_if`]: `ER_WRONG_VALUE_FOR_VAR`.
 pub(super) const IS_TRUE: u16 = 1231;
 

@@ -10,6 +10,7 @@ use super::effects::NameKind;
 use super::exchange::{OwnAnswer, TextRow};
 use super::holdings::{Holdings, MAX_NAMES};
 use super::leftovers::Leftovers;
+use super::own_command::IS_READ_ONLY;
 use crate::session_state::Unmovable;
 
 /// The limits for one user variable and for all of them, in bytes.
@@ -304,6 +305,6 @@ impl Questions {
             };
         }
         // A primary has everything, and MariaDB's function does not count its own transactions.
-        format!("IF(@@global.read_only, {waits}, 0)")
+        format!("IF({IS_READ_ONLY}, {waits}, 0)")
     }
 }

@@ -18,6 +18,9 @@ use crate::log_end::{self, OwnTransactions};
 use crate::session::MysqlSession;
 use crate::state::Mysql;
 
+/// From MariaDB 12 on, `read_only` is an enum. As a number or a condition, each of its values would be 0.
+pub(super) const IS_READ_ONLY: &str = "concat(@@global.read_only) not in ('0', 'OFF')";
+
 impl Mysql {
     /// On a standby that follows a primary, or is about to: returns why its log is not a prefix of the
     /// primary's log. `None`: no reason was found.
@@ -72,7 +75,8 @@ impl Mysql {
 
     /// Returns whether the database takes clients' writes.
     pub(crate) async fn accepts_writes(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
-        Ok(session.value::<u8>("report whether it accepts writes", "select @@global.read_only").await? == 0)
+        let asked = format!("select {IS_READ_ONLY}");
+        Ok(session.value::<u8>("report whether it accepts writes", &asked).await? == 0)
     }
 }
 

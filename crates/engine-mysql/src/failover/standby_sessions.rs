@@ -9,6 +9,7 @@
 
 use trine_engine_core::EngineError;
 
+use super::errant::IS_READ_ONLY;
 use crate::dialect::Dialect;
 use crate::session::{ListedConnection, MysqlSession, REPLICATION, USER, literal};
 use crate::settings::value_of;
@@ -38,7 +39,7 @@ pub(crate) fn statements(dialect: Dialect) -> Vec<String> {
     let rest = [
         format!(
             "{create} definer = {definer}@localhost procedure trine.begin_session() sql security definer \
-             if @@global.read_only{except_privileged} then set session sql_log_bin = 0; end if"
+             if {IS_READ_ONLY}{except_privileged} then set session sql_log_bin = 0; end if"
         ),
         "insert into mysql.db (host, db, user, execute_priv) values ('%', 'trine', '', 'Y') \
          on duplicate key update execute_priv = 'Y'"
@@ -81,9 +82,10 @@ impl Mysql {
 
     /// `part` must be in the procedure's body.
     async fn has_begin_session(&self, session: &mut MysqlSession, part: &str) -> Result<bool, EngineError> {
+        let pattern = literal(&format!("%{part}%"));
         let asked = format!(
             "select (select count(*) from information_schema.routines where routine_schema = 'trine' and \
-             routine_name = 'begin_session' and routine_definition like '%{part}%') * (select count(*) from \
+             routine_name = 'begin_session' and routine_definition like {pattern}) * (select count(*) from \
              mysql.db where db = 'trine' and user = '' and host = '%' and execute_priv = 'Y')"
         );
         Ok(session.value::<u64>("look for trine.begin_session", &asked).await? > 0)
@@ -93,7 +95,7 @@ impl Mysql {
     pub(crate) async fn create_begin_session(&self) -> Result<(), EngineError> {
         const ACTION: &str = "create trine.begin_session";
         let mut session = self.session().await?;
-        let latest = if self.config.dialect == Dialect::MariaDb { "roles_mapping" } else { "" };
+        let latest = if self.config.dialect == Dialect::MariaDb { IS_READ_ONLY } else { "" };
         if !self.has_begin_session(&mut session, latest).await? {
             for statement in statements(self.config.dialect) {
                 session.run(ACTION, &statement).await?;
@@ -138,5 +140,16 @@ impl Mysql {
         };
         let is_client = |other: &ListedConnection| !is_agent(other) && !is_internal(other);
         session.kill_others("end the sessions that began on a standby", self.info(), is_client).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_procedure_reads_read_only_as_text() {
+        let text = statements(Dialect::MariaDb).concat();
+        assert!(text.contains(IS_READ_ONLY) && !text.replace(IS_READ_ONLY, "").contains("read_only"));
     }
 }

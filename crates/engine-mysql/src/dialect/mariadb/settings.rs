@@ -47,6 +47,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("aria_log_dir_path", "a copy must be in one folder"),
         ("rocksdb_datadir", "a copy must be in one folder"),
         ("rocksdb_wal_dir", "a copy must be in one folder"),
+        ("binlog_storage_engine", "a binary log in InnoDB has no semi-synchronous replication"),
+        ("binlog_directory", "the agent manages the log's files"),
         ("master_info_file", "the agent manages the log's files"),
         ("ignore_db_dirs", "the agent has its own folder in the data directory"),
     ],
