@@ -16,6 +16,7 @@ all=engine=mariadb,spread=zones,store.url=file:///mnt/store/a,store.claim=a,stor
 all+=',restore.from=s3://a,restore.keySecret=a,storage.className=a'
 all+=',image.pullSecrets={a},monitoring.public=true'
 all+=',enabled=true,nameOverride=x,commonLabels.a=1,podAnnotations.b=true,service.type=NodePort'
+all+=',jobs.deadlineSeconds=60'
 all+=',sidecars[0].name=a,sidecars[0].image=a,podSecurityContext.runAsUser=50000,secrets.app=a'
 for values in spread=preferred follow.urlSecret=a follow.store=s3://a,follow.keySecret=a "$all"; do
     "$helm" lint --quiet --strict $chart --set "$values" || exit 1
@@ -26,6 +27,12 @@ done
 "$helm" template db $chart >"$objects"
 grep -q 'requiredDuringScheduling' "$objects" || die "by default, two pods may share a machine"
 grep -q 'sslmode=verify-full' "$objects" || die "the application's URI checks no certificate"
+! grep -q activeDeadlineSeconds "$objects" || die "a rollout gives up while the cluster is paused"
+# Argo CD renders the chart like this.
+"$helm" template db $chart --api-versions batch/v1/Job >"$objects"
+[ "$(grep -c '^  activeDeadlineSeconds: 600$' "$objects")" = 2 ] || die "a Job can block Argo CD for ever"
+said=$(grep '"helm.sh/hook":' "$objects" | grep -v 'argoproj.io/hook":"Sync",.*argoproj.io/sync-wave":"0"') &&
+    die "Argo CD would wait for an unready pod, because this is a step of its own: $said"
 for mistake in engine=mysql storage.sise=1Gi store.url=/backup restore.from=s3://a follow.store=s3://a \
     fullnameOverride=A; do
     said=$("$helm" template db $chart --set $mistake 2>&1) && die "the chart takes $mistake"

@@ -135,6 +135,7 @@ secrets() {
     equal "$(kubectl get pod db-{0,1,2} -o 'jsonpath={..containers[0]..requests.cpu}')" '200m 200m 200m'
     before=$(ids db-{0,1,2})
     applied --set settings.engine.parameters.work_mem=64Mi
+    [[ $(kubectl get events -o json --field-selector reason=RolloutRefused) = *64Mi* ]] || die "no event"
     equal "$(ids db-{0,1,2})" "$before"
     step "a pod restarts with a refused setting" 0 kubectl delete pod db-1
     logged 'keeps its earlier settings' db-1 -c prepare

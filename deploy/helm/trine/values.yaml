@@ -114,3 +114,5 @@ jobs:
   podLabels: {}
   podAnnotations: {}
   resources: {}
+  # After this time, a Job fails. 0: 600 under Argo CD, and no limit elsewhere.
+  deadlineSeconds: 0

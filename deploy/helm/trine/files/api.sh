@@ -3,7 +3,14 @@ set -euo pipefail
 shopt -s inherit_errexit
 
 # After this exit code, Kubernetes does not repeat a Job.
-refuse() { echo "error: $*" >&2; exit 3; }
+refuse() {
+    echo "error: $*" >&2
+    # The rollout's log goes away with its Job.
+    [ -z "${WRITES_EVENTS:-}" ] || api POST events "$(jq -n --arg message "$*" '{$message, type: "Warning",
+        reason: "RolloutRefused", metadata: {generateName: "\(env.NAME)-"}, lastTimestamp: (now | todate),
+        involvedObject: {kind: "StatefulSet", name: env.NAME, namespace: env.NAMESPACE}}')" >/dev/null || true
+    exit 3
+}
 
 # Prints a line unless it was the last one.
 say() { [ "$*" = "$(cat /tmp/said 2>/dev/null)" ] || echo "$*" | tee /tmp/said; }
@@ -42,7 +49,9 @@ printf '%s\n' "$CONFIG" >/tmp/config.toml
 try_settings() {
     trine node create-secrets --out "$1" >/dev/null
     trine node prepare "$NAME-0" --dir "$(mktemp -d)" --secrets "$1" --config /tmp/config.toml \
-        "${arguments[@]}" >/dev/null || refuse "the settings are refused, and no pod is stopped for them"
+        "${arguments[@]}" >/dev/null 2>/tmp/why ||
+        refuse "the settings are refused, and no pod is stopped for them: $(</tmp/why)"
+    cat /tmp/why >&2
 }
 
 is_smaller() { (($(numfmt --from=auto "${1/k/K}") < $(numfmt --from=auto "${2/k/K}"))); }

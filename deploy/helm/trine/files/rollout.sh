@@ -47,7 +47,9 @@ passes() { [[ ${state[$1]} = r* && $(check "${ip[$1]}" "$2") = 200* ]]; }
 # Stops pod $1 if the cluster can spare it. Otherwise fails, and sets `why`.
 replace() {
     local verdict='200 idle' other options="{\"preconditions\": {\"uid\": \"${uid[$1]}\"}}"
-    local needed=("$READINESS") path
+    # A budget refuses with 429. If curl repeated a request, the pod would go on an old verdict.
+    # shellcheck disable=SC2034
+    local needed=("$READINESS") path retries=0
     [[ ${state[$1]} != r* ]] || verdict=$(check "${ip[$1]}" stoppable)
     # A container that has ended comes back, which a pod with the new values may not.
     for other in 0 1 2; do

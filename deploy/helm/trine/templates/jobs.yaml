@@ -16,9 +16,13 @@
 - {apiGroups: [""], resources: [pods], resourceNames: {{ $pods }}, verbs: [get, delete]}
 - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ $pods }}, verbs: [create]}
 - {apiGroups: [""], resources: [persistentvolumeclaims], resourceNames: {{ regexReplaceAll "[[ ]" $pods "${0}data-" }}, verbs: [get, patch]}
+- {apiGroups: [""], resources: [events], verbs: [create]}
 {{- end }}
 
-{{/* `kubectl apply` can't change a Job. So other values give it another name, and a finished one goes away. */}}
+{{/*
+`kubectl apply` can't change a Job, or start it again. So other values give it another name, and a finished one
+goes away.
+*/}}
 {{- define "trine.job" -}}
 {{- $top := .top }}
 {{- $own := $top.Values.jobs | default dict }}
@@ -27,11 +31,16 @@
 {{- $alone := dict "sidecar.istio.io/inject" "false" "linkerd.io/inject" "disabled" }}
 {{- $pod := include "trine.metadata" (dict "top" $top "labels" $own.podLabels "annotations" (merge dict ($own.podAnnotations | default dict) $alone)) | fromJson }}
 {{- $_ := set $pod.labels "app.kubernetes.io/name" "trine-job" }}
-{{- $resources := dict "requests" (dict "cpu" "100m" "memory" "128Mi") "limits" (dict "cpu" "1" "memory" "512Mi") -}}
+{{- $resources := dict "requests" (dict "cpu" "100m" "memory" "128Mi") "limits" (dict "cpu" "1" "memory" "512Mi") }}
+{{- /* Argo CD has no time limit of its own. Only it names the cluster's kinds, and yet answers no lookup. */}}
+{{- $isArgo := and ($top.Capabilities.APIVersions.Has "batch/v1/Job") (not (lookup "apps/v1" "StatefulSet" $top.Release.Namespace "")) -}}
 apiVersion: batch/v1
 kind: Job
 metadata: {{ include "trine.metadata" (dict "top" $top "suffix" (printf "-%s-%s" .name (include "trine.values" $top)) "annotations" $hook) }}
 spec:
+  {{- with $own.deadlineSeconds | default (and $isArgo 600) }}
+  activeDeadlineSeconds: {{ int . }}
+  {{- end }}
   ttlSecondsAfterFinished: {{ .seconds }}
   podFailurePolicy:
     rules:
@@ -95,6 +104,12 @@ spec:
 {{- $_ := set $env "SOURCE" (dict "secretKeyRef" (dict "name" $follow.urlSecret "key" "url" "optional" true)) }}
 {{- end }}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade,pre-rollback" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- /*
+If a sync of Argo CD has several phases or waves, it waits for ever for a pod that is not ready, even after its
+Jobs have failed, and no later commit is synced. So all objects come in one step, as with `kubectl apply`.
+*/}}
+{{- $wave := get (.Values.commonAnnotations | default dict) "argocd.argoproj.io/sync-wave" | default "0" }}
+{{- $_ := merge $hook (dict "argocd.argoproj.io/hook" "Sync" "argocd.argoproj.io/sync-wave" $wave) }}
 {{ include "trine.account" (dict "top" . "suffix" "-setup" "rules" "trine.setupRules" "annotations" $hook "own" (and $follow.store .Values.serviceAccountAnnotations)) }}
 ---
 {{ include "trine.job" (dict "top" . "name" "setup" "hook" $hook "seconds" 300 "env" $env "readsSource" $follows) }}
@@ -103,5 +118,5 @@ spec:
 {{ include "trine.account" (dict "top" . "suffix" "-rollout" "rules" "trine.rolloutRules") }}
 ---
 {{- $hook = merge (dict "helm.sh/hook" "post-install,post-upgrade,post-rollback") $hook }}
-{{- $env = dict "VALUES" (include "trine.values" .) "SIZE" .Values.storage.size "READINESS" (include "trine.readiness" .) }}
+{{- $env = dict "VALUES" (include "trine.values" .) "SIZE" .Values.storage.size "READINESS" (include "trine.readiness" .) "WRITES_EVENTS" "yes" }}
 {{ include "trine.job" (dict "top" . "name" "rollout" "hook" $hook "seconds" 5 "env" $env) }}
