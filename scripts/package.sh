@@ -63,7 +63,7 @@ fill_root() {
     install -Dm 644 contrib/package/needrestart.conf "$1/etc/needrestart/conf.d/trine.conf"
     local launch=$1/usr/lib/trine/launch programs
     install -Dt "$launch" contrib/launch/*.sh
-    install -m 644 -t "$launch" contrib/launch/common.sh contrib/apparmor/usr.sbin.mysqld
+    install -m 644 -t "$launch" contrib/launch/common.sh
     install -Dm 644 -t "$launch/units" contrib/launch/units/*.conf
     install -m 644 -t "$1/usr/lib/systemd/system" contrib/launch/units/trine-*
     ln -s ../lib/trine/launch/registry-login.sh "$1/usr/bin/docker-credential-trine"

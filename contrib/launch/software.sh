@@ -31,19 +31,28 @@ is_installed() {
 
 need_database() {
     # Amazon Linux has the version in its names.
-    local pg=postgresql maria=mariadb docker=moby-engine
+    local pg=postgresql maria=mariadb mysql=mysql docker=moby-engine rhel=''
     if grep -qs '^ID="\?amzn' "$root/etc/os-release"; then
         pg=postgresql16 maria=mariadb1011 docker=docker
         # Its redis6 also has other names for the programs, so --install would not help.
         [ "$1" != redis ] || have redis-server ||
             die "Amazon Linux has no package with redis-server: set preset=valkey, or database.image"
+    elif grep -qsE '^ID(_LIKE)?=.*\<(rhel|centos|ol)\>' "$root/etc/os-release"; then
+        rhel=$(sed -nE 's/^VERSION_ID="?([0-9]+).*/\1/p' "$root/etc/os-release")
     fi
+    case $rhel/$1 in
+        # The default streams are too old. This fails if --prepare has chosen another one.
+        9/postgres) have_server initdb || dnf -y module enable postgresql:16 || true ;;
+        9/mariadb) have mariadbd || dnf -y module enable mariadb:10.11 || true ;;
+        1?/mysql) mysql=mysql8.4 ;;
+        1?/redis) have redis-server || die "RHEL $rhel has no Redis: set preset=valkey, or use --install" ;;
+    esac
     case $1 in
         docker) need dockerd 'docker.io apparmor' $docker ;;
         postgres) need initdb postgresql "$pg-server $pg-contrib" ;;
         mariadb) need mariadbd 'mariadb-server mariadb-client' "$maria-server $maria"
             need mariadb-backup mariadb-backup "$maria-backup" ;;
-        mysql) need mysqld mysql-server ;;
+        mysql) need mysqld mysql-server "$mysql-server" ;;
         redis) need redis-server redis-server redis ;;
         valkey) need valkey-server valkey-server valkey ;;
         mongodb) need mongod mongodb-org-server; need perl perl ;;
@@ -71,7 +80,7 @@ if [ ${#missing[@]} -gt 0 ]; then
     mapfile -t missing < <(printf '%s\n' "${missing[@]}" | sort -u)
     write "$etc/installing" "$(printf '%s\n' "${missing[@]}")"
     if [ "$software" = postgres ]; then
-        write /etc/postgresql-common/createcluster.d/trine.conf 'create_main_cluster = false' 644
+        write "$root/etc/postgresql-common/createcluster.d/trine.conf" 'create_main_cluster = false' 644
     fi
     "$here/install.sh" "${missing[@]}" || die "name other packages with --install, and delete $etc/installing"
     rm "$etc/installing"
@@ -89,12 +98,19 @@ for name in "${services[@]}"; do
     if systemctl -q is-enabled "$name" 2>/dev/null; then systemctl -q disable --now "$name"; fi
 done
 
-# Ubuntu confines mysqld to the distribution's folders.
-profile=$root/etc/apparmor.d/usr.sbin.mysqld rules=$root/etc/apparmor.d/local/usr.sbin.mysqld
-if [ "$software" = mysql ] && [ -e "$profile" ] && aa-enabled -q; then
-    grep -qs trine "$rules" ||
-        sed 's|/var/lib/trine|&{,-volumes}|' "$here/usr.sbin.mysqld" >>"$rules"
-    apparmor_parser -r "$profile"
+# Ubuntu confines these servers to the distribution's folders.
+case $software in
+    mysql) profile=usr.sbin.mysqld ;;
+    mariadb) profile=mariadbd ;;
+    *) profile='' ;;
+esac
+if [ -f "$root/etc/apparmor.d/$profile" ] && aa-enabled -q; then
+    rules=$root/etc/apparmor.d/local/$profile
+    # `trine check` reads no braces.
+    for rule in /var/lib/trine{,-volumes}'/** rwk,'; do
+        grep -qsxF "$rule" "$rules" || write "$rules" "$(content "$rules")"$'\n'"$rule" 644
+    done
+    apparmor_parser -r "$root/etc/apparmor.d/$profile"
 fi
 
 if [ -n "$image" ] && ! grep -q '^socket = ' <<<"$database"; then

@@ -21,8 +21,10 @@ write_files:
       [Service]
       Type=oneshot
       RemainAfterExit=yes
-      ExecStart=/etc/trine/install.sh
-      ExecStart=/usr/lib/trine/launch/boot.sh
+      # Under SELinux, only a program from a bin folder leaves the domain of systemd.
+      ExecStart=/usr/bin/env /etc/trine/install.sh
+      ExecStart=/usr/bin/env /usr/lib/trine/launch/boot.sh
+      SyslogIdentifier=trine-launch
       Restart=on-failure
       RestartSec=10s
       # The helper of a mount, such as its TLS tunnel, must outlive an attempt.

@@ -228,13 +228,45 @@ class Launch(unittest.TestCase):
         self.script("a", "volume", "main", f"{self.top}/a/volume")
         self.assertIn(b"ext4", subprocess.check_output(probe))
 
-    def test_amazon_linux_is_told_to_use_valkey(self) -> None:
+    def software(self, release: str, name: str, fails: str = "") -> list[str]:
+        """Lets a machine without apt and databases install one, and returns its calls of other programs."""
+        self.put("a/etc/os-release", release)
+        hide = """command() { [[ $2 != @(apt-get|initdb|m[ay]*|*-server) ]] && builtin command "$@"; }
+            compgen() { false; }"""
+        for program in ("dnf", "aa-enabled", "apparmor_parser"):
+            self.put(f"bin/{program}", f'#!/bin/sh\necho {program} "$@" >>"$T/calls"\n').chmod(0o755)
+        toml = self.put("trine.toml", f'preset = "{name}"\n')
+        self.script("a", "software", str(toml), fails=fails, BASH_ENV=str(self.put("hide", hide)))
+        return self.get("calls").splitlines()
+
+    def test_each_distribution_gets_its_own_packages(self) -> None:
         self.machine("a", "solo")
-        self.put("a/etc/os-release", 'ID="amzn"\n')
-        hide = self.put("hide", 'command() { [ "$2" != redis-server ] && builtin command "$@"; }')
-        (self.top / "bin/apt-get").symlink_to("/bin/false")
-        toml = self.put("trine.toml", 'preset = "redis"\n')
-        self.script("a", "software", str(toml), fails="set preset=valkey", BASH_ENV=str(hide))
+        rhel, alma = 'ID="rhel"\nVERSION_ID="10.1"\n', 'ID_LIKE="rhel centos fedora"\nVERSION_ID="9.6"\n'
+        for release, name, *calls in [
+            (rhel, "postgres", "install postgresql-contrib postgresql-server"),
+            (rhel, "mariadb", "install mariadb mariadb-backup mariadb-server"),
+            (rhel, "mysql", "install mysql8.4-server"),
+            (rhel, "valkey", "install valkey"),
+            (alma, "mysql", "install mysql-server"),
+            (alma, "mariadb", "module enable mariadb:10.11", "install mariadb mariadb-backup mariadb-server"),
+        ]:
+            self.assertEqual(self.software(release, name), [f"dnf -y {call}" for call in calls])
+        for release in (rhel, 'ID="amzn"\n'):
+            self.software(release, "redis", fails="set preset=valkey")
+
+    def test_apparmor_lets_the_server_use_the_folders(self) -> None:
+        self.machine("a", "solo")
+        for name, file in (("mariadb", "mariadbd"), ("mysql", "usr.sbin.mysqld")):
+            profile = self.put(f"a/etc/apparmor.d/{file}")
+            rules = self.put(f"a/etc/apparmor.d/local/{file}", "/own/** r,")
+            for _ in range(2):
+                self.assertIn(f"apparmor_parser -r {profile}", self.software("ID=ubuntu\n", name))
+            added = "/var/lib/trine/** rwk,\n/var/lib/trine-volumes/** rwk,\n"
+            self.assertEqual(rules.read_text(), f"/own/** r,\n{added}")
+
+    def test_selinux_leaves_each_unit_unconfined(self) -> None:
+        for file in (LAUNCH / "user-data.yaml", *(LAUNCH / "units").iterdir()):
+            self.assertNotRegex(file.read_text(), r"Exec\w+=(?!/usr/bin/env |\n)", file.name)
 
     def disk(self, machine: str, device: str, kind: str, gib: int, used: int) -> None:
         self.put(f"{machine}/sys/block/{device.split('/')[0]}/size", str(gib << 21))

@@ -1,5 +1,5 @@
-//! Names AppArmor when a server may not open its files. The profiles of MySQL's packages for Debian and
-//! Ubuntu allow only MySQL's own folders.
+//! Names AppArmor when a server may not open its files. The profiles of the packages for Debian and Ubuntu
+//! allow only the database's own folders.
 
 use std::path::Path;
 
@@ -26,9 +26,12 @@ fn missing_rule(profiles: &Path, server: &Path, dir: &Path) -> Option<String> {
     let allows = |line: &str| {
         let rule = line.trim().trim_start_matches("owner ").trim_start_matches('"').split_once("/**");
         rule.is_some_and(|(folder, rights)| dir.starts_with(folder) && rights.contains('w'))
-            || line.split_once("flags=").is_some_and(|(_, flags)| flags.contains("complain"))
     };
-    let is_off = file("disable").exists() || file("force-complain").exists();
+    // The flags of a child profile, such as MariaDB's for `dash`, do not apply to the server.
+    let mut code = texts.iter().flat_map(|text| text.lines()).filter_map(|line| line.split('#').next());
+    let outer = code.find(|line| line.trim_end().ends_with('{')).unwrap_or_default();
+    let complains = outer.split_once('(').is_some_and(|(_, flags)| flags.contains("complain"));
+    let is_off = complains || file("disable").exists() || file("force-complain").exists();
     (!is_off && !texts.iter().flat_map(|text| text.lines()).any(allows)).then(|| remedy(profiles, &name, dir))
 }
 
@@ -89,6 +92,24 @@ mod tests {
             std::fs::write(profiles.path().join("local/usr.sbin.mysqld"), rule).unwrap();
             let said = missing_rule(profiles.path(), Path::new("/usr/sbin/mysqld"), Path::new("/n1"));
             assert_eq!(said.is_some(), is_missing, "{rule}");
+        }
+    }
+
+    #[test]
+    fn only_the_flags_of_the_outer_profile_count() {
+        let profiles = tempfile::tempdir().unwrap();
+        for (flags, is_missing) in [("attach_disconnected", true), ("attach_disconnected, complain", false)] {
+            let lines = [
+                "# profile mariadbd flags=(complain) {",
+                &format!("profile mariadbd /usr/sbin/mariadbd flags=({flags}) {{"),
+                "  profile /usr/bin/dash flags=(complain) {",
+                "  }",
+                "}",
+            ]
+            .join("\n");
+            std::fs::write(profiles.path().join("mariadbd"), lines).unwrap();
+            let said = missing_rule(profiles.path(), Path::new("/usr/sbin/mariadbd"), Path::new("/n1"));
+            assert_eq!(said.is_some_and(|said| said.contains("/local/mariadbd")), is_missing, "{flags}");
         }
     }
 }
