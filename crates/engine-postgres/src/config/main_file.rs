@@ -36,11 +36,16 @@ pub(crate) fn chosen(
     let mut all: Settings = defaults.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
     // `show cluster_name` tells a client which node answers. The process list shows the name, too.
     all.insert("cluster_name".to_owned(), config.me.to_string());
+    if major >= 19 {
+        // `replica` allows logical slots too, but the standbys can't prepare a copy of the first one.
+        all.insert("wal_level".to_owned(), "logical".to_owned());
+    }
     all.extend(fitted.clone());
     all.extend(
         limits::defaults(data, fitted).into_iter().chain(of_data::defaults(data)).chain(parameters.clone()),
     );
-    if major >= 17 && all.get("wal_level").is_some_and(|level| level.eq_ignore_ascii_case("logical")) {
+    let is_logical = all.get("wal_level").is_some_and(|level| level.eq_ignore_ascii_case("logical"));
+    if major >= 19 || (major >= 17 && is_logical) {
         // The primary must keep the catalog rows that the standbys' copies of logical slots need.
         all.entry("hot_standby_feedback".to_owned()).or_insert_with(|| "on".to_owned());
     }

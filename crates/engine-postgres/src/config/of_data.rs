@@ -9,6 +9,7 @@ use trine_engine_core::common::safe_fs;
 use super::check_one;
 use super::file::{Settings, settings_in, text_of};
 use crate::Postgres;
+use crate::binaries::data_major;
 
 /// The file with these settings, in the data directory.
 pub const DEFAULTS_FILE: &str = "trine.defaults.conf";
@@ -33,7 +34,12 @@ pub(crate) const ORIGINS: &str = "max_active_replication_origins";
 const FOR_REPLICATION: [&str; 3] = [ORIGINS, "max_replication_slots", "wal_level"];
 
 pub(crate) fn defaults(data: &Path) -> Settings {
-    settings_in(&safe_fs::read_to_string(&data.join(DEFAULTS_FILE)).unwrap_or_default())
+    let mut all = settings_in(&safe_fs::read_to_string(&data.join(DEFAULTS_FILE)).unwrap_or_default());
+    // The data must not lower trine's own default, which is `logical` from version 19 on.
+    all.retain(|key, value| {
+        key != "wal_level" || value.eq_ignore_ascii_case("logical") || data_major(data) < Some(19)
+    });
+    all
 }
 
 impl Postgres {

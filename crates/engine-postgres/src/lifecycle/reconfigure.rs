@@ -36,7 +36,7 @@ const HBA_ERRORS: &str = "select coalesce(error, 'see log/database.log') from pg
     where error is not null or type is null";
 /// The settings without which the data would not start, and how many things need them.
 const IN_USE: &str = "select 'wal_level', count(*), 'logical replication slots' from pg_replication_slots \
-    where slot_type = 'logical' and not temporary \
+    where slot_type = 'logical' and not temporary and current_setting('server_version_num')::int < 190000 \
     union all select 'max_replication_slots', count(*), 'replication slots' from pg_replication_slots \
     union all select coalesce((select name from pg_settings where name = 'max_active_replication_origins'), \
     'max_replication_slots'), count(*), 'replication origins' from pg_replication_origin_status \

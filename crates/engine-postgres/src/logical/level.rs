@@ -9,10 +9,12 @@ use crate::session::PgSession;
 
 /// Before 17.5, a slot that was advanced could let go of catalog rows that it still needed.
 const COPIES_SINCE: i32 = 170_005;
+/// From this version on, the first logical slot turns decoding on while the database runs.
+const ON_DEMAND_SINCE: i32 = 190_000;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum Decoding {
-    /// `wal_level` is not `logical`.
+    /// No logical slot can be created before a restart.
     Off,
     /// Slots end with their primary.
     WithoutCopies,
@@ -30,7 +32,7 @@ impl Postgres {
         let row = session.client.query_one(asked, &[]).await;
         let row = row.map_err(EngineError::sql("report its settings"))?;
         let found = match (row.get::<_, &str>(0), row.get::<_, i32>(1)) {
-            ("logical", COPIES_SINCE..) => Decoding::WithCopies,
+            ("logical", COPIES_SINCE..) | (_, ON_DEMAND_SINCE..) => Decoding::WithCopies,
             ("logical", _) => Decoding::WithoutCopies,
             _ => Decoding::Off,
         };

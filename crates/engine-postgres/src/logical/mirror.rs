@@ -41,6 +41,8 @@ const REST_FACTOR: u32 = 20;
 const STATE: &str = "select (pg_last_wal_replay_lsn() - '0/0')::bigint, \
     (select received_tli::bigint from pg_stat_wal_receiver), \
     (select (confirmed_flush_lsn - '0/0')::bigint from pg_replication_slots where slot_name = $1)";
+/// Has a row while a primary with `wal_level = replica` has no logical slot. A standby can have none then.
+const CANNOT_DECODE: &str = "select where current_setting('effective_wal_level', true) = 'replica'";
 const FREE_SLOTS: &str = "select current_setting('max_replication_slots')::bigint - count(*) \
     from pg_replication_slots where not (slot_type = 'physical' and slot_name ~ '^trine_')";
 
@@ -173,6 +175,9 @@ impl Mirror<'_> {
         let mut new = match self.new_seed.take() {
             Some(new) => new,
             None => {
+                if main.client.execute(CANNOT_DECODE, &[]).await.map_err(EngineError::sql(ACTION))? > 0 {
+                    return Err(NoCopy("wait for its replay".into()));
+                }
                 check_room(main, list, 1).await?;
                 Box::pin(create_seed(self.postgres.mirror_session("postgres").await?))
             }
