@@ -31,6 +31,7 @@ const CODE: &str = "with parsed (class, id, name, tree) as (\
         union all select class, id, name, concat_ws(' ', \
             case when strpos(tree, ':funcid 1574 ') > 0 then 'nextval' end, \
             case when strpos(tree, ':funcid 2078 ') > 0 then 'synchronous_commit' end, \
+            case when tree ~ ':funcid 378[2-5] ' then 'pg_logical_slot_get_changes' end, \
             (select string_agg(coalesce(proname, 'from ' || relname), ' ') from pg_depend \
                 left join pg_proc p on (p.tableoid, p.oid) = (refclassid, refobjid) \
                 left join pg_class c on (c.tableoid, c.oid) = (refclassid, refobjid) \

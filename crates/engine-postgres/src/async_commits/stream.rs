@@ -15,7 +15,7 @@ use trine_platform::{BoxFuture, BoxStream};
 use super::commits::{Commits, Running, lock};
 use super::session::Session;
 use super::stored_code::{StoredCode, unknown};
-use super::words::{COUNTS, DEFINES, Effects, INSTALLS, LOOKS, LOWERS, RESETS, RISKS};
+use super::words::{COUNTS, DECODES, DEFINES, Effects, INSTALLS, LOOKS, LOWERS, RESETS, RISKS};
 
 /// Messages that call `current_setting`, `pg_backend_pid` and `current_database`. Unlike a query, a
 /// `FunctionCall` leaves the session's unnamed statement alone.
@@ -53,6 +53,8 @@ pub(super) fn watched(stream: BoxStream, watch: Arc<CommitWatch>, has_logged_in:
         running: None,
         unanswered: 0,
         uncommitted: 0,
+        needs_round: false,
+        has_changes: false,
         scanned: 0,
         held: Vec::new(),
     }));
@@ -75,6 +77,9 @@ struct Connection {
     /// The effects of the unanswered requests, and of the whole transaction.
     unanswered: Effects,
     uncommitted: Effects,
+    /// Why the held answer waits: for a round of the gate, or because it may have a logical slot's changes.
+    needs_round: bool,
+    has_changes: bool,
     /// How many of the bytes that the caller offers have been read, but not yet sent.
     scanned: usize,
     /// The server's bytes that the caller gets next.
@@ -141,6 +146,7 @@ impl Connection {
     /// Returns whether the answer that has just been read must wait for the standbys.
     fn must_wait(&mut self) -> bool {
         let counts = self.unanswered & COUNTS != 0;
+        self.has_changes = self.unanswered & DECODES != 0;
         if self.is_at_rest() {
             (self.running, self.unanswered) = (None, 0);
             if !self.session.is_in_transaction {
@@ -148,8 +154,9 @@ impl Connection {
             }
         }
         let commits = &self.watch.commits;
-        (counts || !commits.are_replicated())
-            && !(self.level == Level::Off && commits.are_within_off_window())
+        self.needs_round = (counts || !commits.are_replicated())
+            && !(self.level == Level::Off && commits.are_within_off_window());
+        self.needs_round || self.has_changes
     }
 
     async fn ask_questions(mut self: Box<Self>) -> io::Result<Box<Self>> {
@@ -216,7 +223,17 @@ impl Connection {
     }
 
     async fn wait(self: Box<Self>) -> io::Result<Box<Self>> {
-        self.watch.gate.queue().await.map(|()| self)
+        if self.has_changes {
+            // A round may commit, and the consumer would get this commit with its next call.
+            let postmaster = self.watch.commits.postmaster;
+            let replicated =
+                self.watch.commits.spawn(|engine| async move { engine.await_sync_rule(postmaster).await });
+            replicated.await?.map_err(io::Error::other)?;
+        }
+        if self.needs_round {
+            self.watch.gate.queue().await?;
+        }
+        Ok(self)
     }
 }
 

@@ -25,8 +25,10 @@ pub(super) const DEFINES: Effects = 1 << 7;
 pub(super) const INSTALLS: Effects = 1 << 8;
 /// Only in [`Names`]: the name is that of a sequence.
 pub(super) const SEQUENCE: Effects = 1 << 9;
+/// It reads changes from a logical slot, among which may be commits that still wait.
+pub(super) const DECODES: Effects = 1 << 10;
 /// What is passed on from stored code to its callers.
-pub(super) const RISKS: Effects = LOWERS | COUNTS | LOOKS;
+pub(super) const RISKS: Effects = LOWERS | COUNTS | LOOKS | DECODES;
 
 /// The most calls that are remembered for a session.
 const MAX_CALLS: usize = 1024;
@@ -75,6 +77,8 @@ macro_rules! keywords {
 keywords!(SYNCHRONOUS_COMMIT SHOW CURRENT_SETTING SET_CONFIG PG_SETTINGS SET LOCAL SESSION FORMAT RESET);
 keywords!(DISCARD NEXTVAL PG_SEQUENCES PG_SEQUENCE_LAST_VALUE PG_GET_SEQUENCE_DATA FROM TABLE INSERT UPDATE);
 keywords!(PREPARE DECLARE EXECUTE FETCH CREATE ALTER FUNCTION PROCEDURE VIEW RULE EXTENSION RETURNING);
+keywords!(PG_LOGICAL_SLOT_GET_CHANGES PG_LOGICAL_SLOT_GET_BINARY_CHANGES);
+keywords!(PG_LOGICAL_SLOT_PEEK_CHANGES PG_LOGICAL_SLOT_PEEK_BINARY_CHANGES);
 
 /// The search through one text.
 #[derive(Debug, Default)]
@@ -131,6 +135,8 @@ impl Search {
             RESET | DISCARD => RESETS,
             NEXTVAL => COUNTS,
             PG_SEQUENCES | PG_SEQUENCE_LAST_VALUE | PG_GET_SEQUENCE_DATA => COUNTS | LOOKS,
+            PG_LOGICAL_SLOT_GET_CHANGES | PG_LOGICAL_SLOT_GET_BINARY_CHANGES => DECODES,
+            PG_LOGICAL_SLOT_PEEK_CHANGES | PG_LOGICAL_SLOT_PEEK_BINARY_CHANGES => DECODES,
             PREPARE | DECLARE => PREPARES,
             EXECUTE | FETCH => EXECUTES,
             FUNCTION | PROCEDURE | VIEW | RULE => self.pending & DEFINES,
@@ -196,6 +202,7 @@ mod tests {
             ("select s.a, last_value(s.b) over () from t as s", 0),
             ("/* new */ create or replace view v as select nextval('s')", COUNTS | DEFINES),
             ("discard all", RESETS),
+            ("copy (select * from pg_logical_slot_peek_binary_changes('c', null, 9)) to stdout", DECODES),
         ] {
             for cut in 0..text.len() {
                 let (mut search, (first, second)) = (Search::default(), text.as_bytes().split_at(cut));

@@ -19,7 +19,8 @@ use crate::{Postgres, config};
 /// A part of both warnings of `SyncRepWaitForLSN`.
 pub(super) const WARNING: &str = "wait for synchronous replication";
 /// Functions such as `pg_logical_slot_get_changes` also show commits that still wait. They choose the end of
-/// what they read, then log this, and then answer.
+/// what they read, then log this, and then answer. From version 19 on it is a debug message, and only the
+/// search in `async_commits` finds these calls.
 const DECODING: &str = "starting logical decoding for slot";
 
 #[derive(Debug)]
