@@ -161,7 +161,8 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
              session may still set another value for itself)"
                 .into(),
         ),
-        "log_min_messages" if ["fatal", "panic"].contains(&value.trim()) => {
+        // From version 19 on, it is a list with a level for each type of process.
+        "log_min_messages" if ["fatal", "panic"].iter().any(|level| value.contains(level)) => {
             Err("the agent reads the log: the highest allowed value is error".into())
         }
         "idle_session_timeout" | "transaction_timeout" if is_below_100_ms(value) => {
@@ -388,6 +389,7 @@ mod tests {
         assert!(refusal("primary_conninfo", "host=x").contains("the cluster decides who follows whom"));
         assert!(refusal("max_wal_senders", "3").contains("at least 16"));
         assert!(refusal("synchronous_commit", "local").contains("could be lost"));
+        assert!(refusal("log_min_messages", "info, backend:FATAL").contains("reads the log"));
         assert!(refusal("Work_mem", "1MB").contains("lower case"));
         assert!(refusal("work_mem", "1MB\nfsync=off").contains("one line"));
         let fine = [

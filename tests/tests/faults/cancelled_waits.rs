@@ -54,7 +54,14 @@ pub(crate) fn are_held(
 
 #[test]
 fn postgres_holds_the_answer_to_a_retry() {
-    scenario("cancelled-wait", &Options::local().set("engine.parameters.log_min_messages=error"), |s| {
+    holds_the_answer_to_a_retry(
+        "cancelled-wait",
+        &Options::local().set("engine.parameters.log_min_messages=error"),
+    );
+}
+
+fn holds_the_answer_to_a_retry(name: &str, options: &Options) {
+    scenario(name, options, |s| {
         client(&s.cluster, "create table t (id int primary key)")?;
         let superuser = s.cluster.sql(&s.cluster.primary()?, "app")?;
         for (id, end) in ["pg_cancel_backend", "pg_terminate_backend"].into_iter().enumerate() {
@@ -109,6 +116,14 @@ mod slow {
     use trine_tests::sql::SecretsFile;
 
     use super::*;
+
+    #[test]
+    fn postgres_19_holds_the_answer_with_a_list_of_log_levels() {
+        let options = Options::local()
+            .set("engine.bin_dir=/var/cache/trine-postgresql-19/bin")
+            .set("engine.parameters.log_min_messages=error, backend:log, autovacuum:debug1");
+        holds_the_answer_to_a_retry("cancelled-wait-19", &options);
+    }
 
     /// The postmaster dies while the subscription's commit waits, and the standbys never get this commit.
     #[test]

@@ -74,16 +74,27 @@ impl Postgres {
         Ok(())
     }
 
-    /// The user's `log_min_messages`, unless it hides warnings. As an argument, no reload can change it.
+    /// The user's `log_min_messages`, but with all warnings. As an argument, no reload can change it.
     pub(crate) fn log_level_argument(&self) -> String {
         const KEY: &str = "log_min_messages";
         let altered = self.paths.data.join("postgresql.auto.conf");
         let altered = trine_engine_core::common::safe_fs::read_to_string(&altered).unwrap_or_default();
         let altered = config::settings_in(&altered);
-        let wanted = altered.get(KEY).or(self.parameters().get(KEY)).map(|v| v.trim().to_lowercase());
-        let level = wanted.filter(|level| !["error", "log"].contains(&level.as_str()));
-        format!("--{KEY}={}", level.as_deref().unwrap_or("warning"))
+        let wanted = altered.get(KEY).or(self.parameters().get(KEY)).cloned().unwrap_or_default();
+        format!("--{KEY}={}", with_warnings(&wanted))
     }
+}
+
+/// Replaces each level that is not known to show warnings. From version 19 on, the value is a list such as
+/// `error, autovacuum:debug1`.
+fn with_warnings(levels: &str) -> String {
+    let levels = levels.to_lowercase().replace('"', "");
+    let entries = levels.split(',').map(str::trim).map(|entry| {
+        let (process, level) = entry.split_at(entry.rfind(':').map_or(0, |colon| colon + 1));
+        let shows_warnings = level.starts_with("debug") || ["info", "notice"].contains(&level);
+        format!("{process}{}", if shows_warnings { level } else { "warning" })
+    });
+    entries.collect::<Vec<_>>().join(",")
 }
 
 /// Opens the pipes that a process writes to.
@@ -94,4 +105,22 @@ fn pipes_of(process: u32) -> Vec<File> {
     let paths = written.filter(is_written).map(|fd| fd.path());
     let pipes = paths.filter(|fd| fs::metadata(fd).is_ok_and(|m| m.file_type().is_fifo()));
     pipes.filter_map(|fd| File::options().read(true).write(true).open(fd).ok()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_level_hides_warnings() {
+        for (wanted, used) in [
+            ("", "warning"),
+            (" LOG", "warning"),
+            ("debug2", "debug2"),
+            ("error, autovacuum:debug1", "warning,autovacuum:debug1"),
+            ("\"Backend:error\",info,syslogger:log", "backend:warning,info,syslogger:warning"),
+        ] {
+            assert_eq!(with_warnings(wanted), used);
+        }
+    }
 }
