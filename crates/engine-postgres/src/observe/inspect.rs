@@ -45,7 +45,8 @@ const STATE: &str = "select pg_is_in_recovery(), \
     case when pg_is_in_recovery() then \
         extract(epoch from clock_timestamp() - pg_last_xact_replay_timestamp())::float8 end, \
     s.pid, case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end, \
-    coalesce(s.wait_event_type in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false), \
+    coalesce(s.wait_event_type = 'Lock' or s.wait_event in ('BufferPin', 'BufferCleanup') \
+        or s.wait_event like 'RecoveryConflict%', false), \
     exists (select from pg_subscription where subsynccommit = 'off'), \
     case when pg_is_in_recovery() then 0 else pg_snapshot_xmax(pg_current_snapshot())::text::bigint end \
     from (select 1) x left join pg_stat_wal_receiver r on true \

@@ -52,8 +52,8 @@ const REPLAY_STATE: &str = "select pg_is_in_recovery(), s.pid, coalesce(s.wait_e
     pg_is_in_recovery() then (pg_last_wal_receive_lsn() - '0/0'::pg_lsn)::bigint end, case when \
     pg_is_in_recovery() then coalesce((pg_last_wal_replay_lsn() - '0/0'::pg_lsn)::bigint, 0) else 0 end, \
     case when pg_is_in_recovery() then pg_is_wal_replay_paused() else false end, coalesce(s.wait_event_type \
-    in ('Lock', 'BufferPin') or s.wait_event like 'RecoveryConflict%', false) from (select 1) x left join \
-    pg_stat_activity s on s.backend_type = 'startup'";
+    = 'Lock' or s.wait_event in ('BufferPin', 'BufferCleanup') or s.wait_event like 'RecoveryConflict%', \
+    false) from (select 1) x left join pg_stat_activity s on s.backend_type = 'startup'";
 
 /// Terminates the clients that had a transaction open when the replay began to wait, and returns who they
 /// are. (`materialized`: the conditions are evaluated before any client is terminated.)

@@ -143,8 +143,53 @@ fn reloads_restarts_and_rolls_back(database: TestDatabase) {
     });
 }
 
+/// The replay of a vacuum waits for the page on which a cursor stands, here without a limit.
+#[test]
+fn cursors_on_standbys_of_version_19_hold_up_no_failover() {
+    let options = Options::local()
+        .set("engine.bin_dir=/var/cache/trine-postgresql-19/bin")
+        .set("engine.parameters.max_standby_streaming_delay=-1");
+    scenario("cursors-19", &options, |s| {
+        let (cluster, before, primary) = (&s.cluster, s.cluster.wait_healthy()?, s.cluster.primary()?);
+        sql(
+            cluster,
+            &primary,
+            "create table t with (autovacuum_enabled = off) as select generate_series(1, 99) i",
+        )?;
+        sql(cluster, &primary, "delete from t where i > 50")?;
+        let mut readers = Vec::new();
+        for node in before.standbys() {
+            wait_until("the rows", LONG, || {
+                Ok(sql(cluster, &node, "select count(*) from t").is_ok_and(|count| count == "50"))
+            })?;
+            let reader = cluster.sql(&node, "postgres")?;
+            reader.rows("begin; declare c cursor for table t; fetch c")?;
+            readers.push(reader);
+        }
+        let waits = "select wait_event from pg_stat_activity where backend_type = 'startup'";
+        for node in before.standbys() {
+            wait_until("the replay waits", LONG, || {
+                sql(cluster, &primary, "vacuum t")?;
+                Ok(sql(cluster, &node, waits)? == "BufferCleanup")
+            })?;
+        }
+        // Each standby then has a commit behind the vacuum, which it must replay before it can lead.
+        sql(cluster, &primary, "insert into t values (0)")?;
+        cluster.kill_node(&primary)?;
+        cluster.wait_new_primary(before.epoch)?;
+        drop(readers);
+        cluster.start_node(&primary)
+    });
+}
+
 mod soak {
     use super::*;
+
+    #[test]
+    fn postgres_19() {
+        let options = Options::local().set("engine.bin_dir=/var/cache/trine-postgresql-19/bin");
+        scenario("parameters-19", &options, tune_postgres);
+    }
 
     #[test]
     fn postgres_18() {
