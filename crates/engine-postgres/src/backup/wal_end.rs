@@ -15,7 +15,10 @@ static CRC_32C: Crc<u32, Table<16>> = Crc::<u32, Table<16>>::new(&CRC_32_ISCSI);
 
 /// The flags of a page that continues a record, and of one that replaces the lost rest of a record.
 const CONTINUES: u16 = 0x0001;
-const OVERWRITES: u16 = 0x0008;
+const OVERWRITES: u16 = 0x0004;
+/// Up to this `xlp_magic`, that of version 18, the second flag is another bit.
+const MAGIC_OF_18: u16 = 0xD118;
+const OVERWRITES_UP_TO_18: u16 = 0x0008;
 
 /// The size of `XLogRecord`, and the places of `xl_prev`, `xl_info`, `xl_rmid` and `xl_crc` in it.
 const HEADER: usize = 24;
@@ -74,8 +77,9 @@ impl WalReader<'_> {
         let (mut at, mut header, mut digest, mut left) = (start, Vec::new(), CRC_32C.digest(), 0);
         loop {
             let Some(page) = self.read_page(at - at % layout.page, timeline)? else { return Ok(None) };
-            let flags = bytes_at(page, 2).map_or(0, u16::from_ne_bytes);
-            if at != start && flags & OVERWRITES != 0 {
+            let [magic, flags] = [0, 2].map(|at| bytes_at(page, at).map_or(0, u16::from_ne_bytes));
+            let overwrites = if magic > MAGIC_OF_18 { OVERWRITES } else { OVERWRITES_UP_TO_18 };
+            if at != start && flags & overwrites != 0 {
                 (start, header, digest) = (at, Vec::new(), CRC_32C.digest());
             } else if at != start && flags & CONTINUES == 0 {
                 return Ok(None);
@@ -137,4 +141,31 @@ impl WalReader<'_> {
 
 fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A record without data.
+    fn record(previous: u64) -> Vec<u8> {
+        let header = [&24_u32.to_ne_bytes()[..], &[0; 4], &previous.to_ne_bytes(), &[0; 4]].concat();
+        [&header[..], &CRC_32C.checksum(&header).to_ne_bytes()].concat()
+    }
+
+    #[test]
+    fn the_log_goes_on_after_a_record_that_a_crash_has_cut_off() {
+        let (layout, wal) = (WalLayout { segment: 1024, page: 256 }, tempfile::tempdir().unwrap());
+        let line = TimelineHistory { timeline: 1, forks: Vec::new() };
+        for (magic, flags, end) in [(0xD118_u16, 8_u16, 304), (0xD118, 4, 64), (0xD122, 4, 304)] {
+            let mut file = vec![0; 1024];
+            file[40..64].copy_from_slice(&record(0));
+            file[64..68].copy_from_slice(&500_u32.to_ne_bytes());
+            file[256..260].copy_from_slice(&[magic, flags].map(u16::to_ne_bytes).concat());
+            file[264..272].copy_from_slice(&256_u64.to_ne_bytes());
+            file[280..304].copy_from_slice(&record(40));
+            std::fs::write(wal.path().join(layout.file_of_timeline(1, 0)), file).unwrap();
+            assert_eq!(find_end(wal.path(), layout, &line, 40).unwrap(), end);
+        }
+    }
 }
