@@ -24,22 +24,22 @@ const GROUPS_PER_PAGE: usize = 409;
 /// The number of records that share an entry.
 const RECORDS_PER_ENTRY: usize = 256;
 
-/// The numbers of the last checkpoint. A checkpoint at a shutdown has no active transaction. From version 19
-/// on, multixacts are stored in another way.
-const CHECKPOINT: &str = "select oldest_xid::text::oid, \
-    coalesce(nullif(oldest_active_xid::text, '0'), split_part(next_xid, ':', 2))::oid, \
-    split_part(next_xid, ':', 2)::oid, oldest_multi_xid::text::oid, \
-    (case when known then next_multixact_id else oldest_multi_xid end)::text::oid, \
-    (case when known then next_multi_offset::text else '0' end)::oid \
-    from pg_control_checkpoint(), (select current_setting('server_version_num')::int < 190000 as known) v";
+/// The numbers of the last checkpoint. A checkpoint at a shutdown has no active transaction.
+const CHECKPOINT: &str = "select oldest_xid::text::int8, \
+    coalesce(nullif(oldest_active_xid::text, '0'), split_part(next_xid, ':', 2))::int8, \
+    split_part(next_xid, ':', 2)::int8, oldest_multi_xid::text::int8, next_multixact_id::text::int8, \
+    next_multi_offset::text::int8, current_setting('server_version_num')::int >= 190000 \
+    from pg_control_checkpoint()";
 
 /// The records of a log that are compared. The numbers wrap around.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub(super) struct Numbers {
-    oldest: u32,
+    oldest: u64,
     /// The records from here on may have changed since the checkpoint.
-    active: u32,
-    next: u32,
+    active: u64,
+    next: u64,
+    /// From version 19 on, the number of a member has 64 bits, and so has each record of the offsets.
+    is_wide: bool,
 }
 
 /// The records that a copy needs.
@@ -47,84 +47,95 @@ pub(super) struct Numbers {
 pub(super) struct NeededRecords {
     transactions: Numbers,
     multixacts: Numbers,
-    next_member: u32,
+    next_member: u64,
 }
 
 pub(super) async fn needed(session: &PgSession) -> Result<NeededRecords, EngineError> {
     let row = session.client.query_one(CHECKPOINT, &[]).await.map_err(EngineError::sql(ACTION))?;
-    let transactions = Numbers { oldest: row.get(0), active: row.get(1), next: row.get(2) };
-    let multixacts = Numbers { oldest: row.get(3), active: row.get(4), next: row.get(4) };
-    Ok(NeededRecords { transactions, multixacts, next_member: row.get(5) })
+    let number = |column: usize| row.get::<_, i64>(column).cast_unsigned();
+    let is_wide: bool = row.get(6);
+    let transactions = Numbers { oldest: number(0), active: number(1), next: number(2), is_wide };
+    let multixacts = Numbers { oldest: number(3), active: number(4), next: number(4), is_wide };
+    Ok(NeededRecords { transactions, multixacts, next_member: number(5) })
 }
 
 impl NeededRecords {
     /// The folder of each log, with its records. This blocks.
     pub(super) fn by_folder(&self, data: &Path) -> [(&'static str, Numbers); 3] {
-        let (first, next) = (self.multixacts.oldest as usize, self.next_member);
-        let (segment, at) = (first / records_per_segment(OFFSETS), first % records_per_segment(OFFSETS));
+        let (multixacts, next) = (self.multixacts, self.next_member);
+        let (first, size) = (multixacts.oldest as usize, multixacts.records_per_segment(OFFSETS));
         // If this fails, the comparison of the offsets says so.
         let mut offsets = Vec::new();
-        let file = open_in(data, &format!("{OFFSETS}/{segment:04X}"));
+        let file = open_in(data, &format!("{OFFSETS}/{:04X}", first / size));
         let _ = file.and_then(|file| file.take(SEGMENT_BYTES).read_to_end(&mut offsets));
-        let oldest = record(OFFSETS, &offsets, at).filter(|_| self.multixacts.oldest != self.multixacts.next);
-        let oldest = oldest.and_then(|offset| u32::try_from(offset).ok()).unwrap_or(next);
+        let oldest = multixacts.record(OFFSETS, &offsets, first % size);
+        let oldest = oldest.filter(|_| multixacts.oldest != multixacts.next).unwrap_or(next);
         [
             (XACT, self.transactions),
-            (OFFSETS, self.multixacts),
-            (MEMBERS, Numbers { oldest, active: next, next }),
+            (OFFSETS, multixacts),
+            (MEMBERS, Numbers { oldest, active: next, next, ..multixacts }),
         ]
     }
 }
 
-fn records_per_segment(folder: &str) -> usize {
-    SEGMENT_PAGES
-        * match folder {
-            XACT => PAGE_BYTES * 4,
-            OFFSETS => PAGE_BYTES / 4,
-            _ => GROUPS_PER_PAGE * 4,
-        }
-}
-
-/// The value of a record of a segment. `None`: its page is missing.
-fn record(folder: &str, segment: &[u8], at: usize) -> Option<u64> {
-    let per_page = records_per_segment(folder) / SEGMENT_PAGES;
-    let (page, at) = (segment.as_chunks::<PAGE_BYTES>().0.get(at / per_page)?, at % per_page);
-    Some(match folder {
-        // Only whether the transaction has committed: a crash ends transactions without the log.
-        XACT => u64::from(page.get(at / 4)? >> (at % 4 * 2) & 3 == 1),
-        OFFSETS => u32_at(page, at * 4).into(),
-        _ => {
-            let (group, member) = (at / 4 * 20, at % 4);
-            let flags = u32_at(page, group) >> (member * 8) & 0xFF;
-            u64::from(flags) << 32 | u64::from(u32_at(page, group + 4 + member * 4))
-        }
-    })
-}
-
-/// The folder of a segment, and the number of its first record.
-fn segment(path: &str) -> Option<(&str, u32)> {
-    let (folder, name) = path.rsplit_once('/')?;
-    let number = u32::from_str_radix(name, 16).ok()?;
-    Some((folder, number.checked_mul(u32::try_from(records_per_segment(folder)).ok()?)?))
-}
-
 impl Numbers {
+    fn records_per_segment(self, folder: &str) -> usize {
+        SEGMENT_PAGES
+            * match folder {
+                XACT => PAGE_BYTES * 4,
+                OFFSETS if self.is_wide => PAGE_BYTES / 8,
+                OFFSETS => PAGE_BYTES / 4,
+                _ => GROUPS_PER_PAGE * 4,
+            }
+    }
+
+    /// The number after which a log wraps around.
+    fn last(self, folder: &str) -> u64 {
+        if self.is_wide && folder == MEMBERS { u64::MAX } else { u32::MAX.into() }
+    }
+
+    /// The value of a record of a segment. `None`: its page is missing.
+    fn record(self, folder: &str, segment: &[u8], at: usize) -> Option<u64> {
+        let per_page = self.records_per_segment(folder) / SEGMENT_PAGES;
+        let (page, at) = (segment.as_chunks::<PAGE_BYTES>().0.get(at / per_page)?, at % per_page);
+        Some(match folder {
+            // Only whether the transaction has committed: a crash ends transactions without the log.
+            XACT => u64::from(page.get(at / 4)? >> (at % 4 * 2) & 3 == 1),
+            OFFSETS if self.is_wide => u64::from_ne_bytes(*page.get(at * 8..)?.first_chunk()?),
+            OFFSETS => u32_at(page, at * 4).into(),
+            _ => {
+                let (group, member) = (at / 4 * 20, at % 4);
+                let flags = u32_at(page, group) >> (member * 8) & 0xFF;
+                u64::from(flags) << 32 | u64::from(u32_at(page, group + 4 + member * 4))
+            }
+        })
+    }
+
+    /// The folder of a segment, and the number of its first record.
+    fn segment(self, path: &str) -> Option<(&str, u64)> {
+        let (folder, name) = path.rsplit_once('/')?;
+        let first =
+            u64::from_str_radix(name, 16).ok()?.checked_mul(self.records_per_segment(folder) as u64)?;
+        (first <= self.last(folder)).then_some((folder, first))
+    }
+
     /// The places of these records in the segment that begins with the record `first`.
-    fn places(self, folder: &str, first: u32) -> std::ops::Range<usize> {
-        let size = records_per_segment(folder).min((u32::MAX - first) as usize + 1);
-        let from = Some(self.oldest.wrapping_sub(first)).filter(|at| (*at as usize) < size).unwrap_or(0);
-        let behind = first.wrapping_add(from).wrapping_sub(self.oldest);
-        let count = self.next.wrapping_sub(self.oldest).saturating_sub(behind);
-        from as usize..size.min(from as usize + count as usize)
+    fn places(self, folder: &str, first: u64) -> std::ops::Range<usize> {
+        let last = self.last(folder);
+        let distance = |from: u64, to: u64| to.wrapping_sub(from) & last;
+        let size = (self.records_per_segment(folder) as u64).min((last - first).saturating_add(1));
+        let from = Some(distance(first, self.oldest)).filter(|at| *at < size).unwrap_or(0);
+        let count = distance(self.oldest, self.next).saturating_sub(distance(self.oldest, first + from));
+        from as usize..size.min(from.saturating_add(count)) as usize
     }
 
     /// Whether the file is a segment with some of these records.
     pub(super) fn are_in(self, path: &str) -> bool {
-        segment(path).is_some_and(|(folder, first)| !self.places(folder, first).is_empty())
+        self.segment(path).is_some_and(|(folder, first)| !self.places(folder, first).is_empty())
     }
 
     pub(super) fn add_to(self, content: &mut Content, path: &str, bytes: &[u8]) {
-        let Some((folder, first)) = segment(path) else { return };
+        let Some((folder, first)) = self.segment(path) else { return };
         // A commit must not make the older transactions of its entry look busy, so the active ones have
         // entries of their own.
         let (settled, active) = (Self { next: self.active, ..self }, Self { oldest: self.active, ..self });
@@ -132,7 +143,7 @@ impl Numbers {
             let places = numbers.places(folder, first);
             for from in places.clone().step_by(RECORDS_PER_ENTRY) {
                 let records =
-                    (from..places.end.min(from + RECORDS_PER_ENTRY)).map(|at| record(folder, bytes, at));
+                    (from..places.end.min(from + RECORDS_PER_ENTRY)).map(|at| self.record(folder, bytes, at));
                 let values: Vec<u8> =
                     records.flat_map(|value| value.unwrap_or(u64::MAX).to_ne_bytes()).collect();
                 let entry = FIRST_ENTRY + from as u64;
@@ -149,13 +160,22 @@ mod tests {
 
     #[test]
     fn the_numbers_wrap_around() {
-        let numbers = Numbers { oldest: u32::MAX - (1 << 20) - 9, active: 5, next: 5 };
-        let places = |name: &str| numbers.places(XACT, segment(&format!("{XACT}/{name}")).unwrap().1);
+        let numbers = Numbers { oldest: (1 << 32) - (1 << 20) - 10, active: 5, next: 5, is_wide: false };
+        let places = |name: &str| numbers.places(XACT, numbers.segment(&format!("{XACT}/{name}")).unwrap().1);
         assert_eq!(["0FFE", "0FFF", "0000"].map(places), [(1 << 20) - 10..1 << 20, 0..1 << 20, 0..5]);
         for other in ["0FFD", "0001", "1000", "0000.tmp"] {
             assert!(!numbers.are_in(&format!("{XACT}/{other}")), "{other}");
         }
         // The last segment of the members is not full.
-        assert_eq!(numbers.places(MEMBERS, segment(&format!("{MEMBERS}/14078")).unwrap().1), 0..9216);
+        assert_eq!(numbers.places(MEMBERS, numbers.segment(&format!("{MEMBERS}/14078")).unwrap().1), 0..9216);
+    }
+
+    #[test]
+    fn the_members_of_version_19_do_not_wrap_around() {
+        let numbers = Numbers { oldest: (1 << 32) - 16, active: 1 << 33, next: 1 << 33, is_wide: true };
+        let first = numbers.segment(&format!("{MEMBERS}/000000000014078")).unwrap().1;
+        assert_eq!(numbers.places(MEMBERS, first), 9200..52352);
+        assert!(numbers.are_in(&format!("{MEMBERS}/000000000014079")));
+        assert!(!numbers.are_in(&format!("{MEMBERS}/000000000000000")));
     }
 }

@@ -116,7 +116,9 @@ async fn kinds_of_files(other: &Client) -> Vec<(String, PathBuf)> {
         or relname like 't\\_%' and relname <> 't_pkey' \
         union all select 'file ' || path, path from pg_database, \
             unnest(array['base/' || oid || '/pg_filenode.map', 'pg_xact/0000', \
-            'pg_multixact/offsets/0000', 'pg_multixact/members/0000']) path where datname = 'other'";
+            'pg_multixact/offsets/0000', \
+            (select 'pg_multixact/members/' || min(name) from pg_ls_dir('pg_multixact/members') name)]) path \
+        where datname = 'other'";
     let rows = other.query(FILES, &[]).await.unwrap();
     rows.iter().map(|row| (row.get(0), row.get::<_, &str>(1).into())).collect()
 }
@@ -282,15 +284,21 @@ async fn a_load_is_no_difference(bin: &str, has_checksums: bool) {
     assert_eq!([n1, n2, n3].map(|node| node.engine.damage()), [None, None, None]);
 }
 
-/// `scripts/postgres-for-tests.sh` installs this version.
+/// `scripts/postgres-for-tests.sh` installs these versions.
 const POSTGRES_18: &str = "/var/cache/trine-postgresql-18/bin";
+const POSTGRES_19: &str = "/var/cache/trine-postgresql-19/bin";
 
-macro_rules! on_two_versions {
+macro_rules! on_three_versions {
     ($($test:ident),*) => {$(
         mod $test {
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn with_checksums() {
                 super::$test(super::POSTGRES_18, true).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            async fn with_wide_multixacts() {
+                super::$test(super::POSTGRES_19, true).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -301,4 +309,4 @@ macro_rules! on_two_versions {
     )*};
 }
 
-on_two_versions!(each_fault_is_found, a_load_is_no_difference);
+on_three_versions!(each_fault_is_found, a_load_is_no_difference);
