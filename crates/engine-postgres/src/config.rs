@@ -35,8 +35,10 @@ pub(super) const FIXED: &[(&str, &str, &str)] = &[
     ("wal_retrieve_retry_interval", "100ms", "standbys must find a new primary quickly"),
     ("wal_receiver_create_temp_slot", "off", "each member has its own slot"),
     ("wal_receiver_status_interval", "1s", "the primary shows the positions of its standbys"),
+    ("wal_sender_shutdown_timeout", "-1", "a primary that stops must send all its WAL to the standbys"),
     ("ssl", "on", "nodes identify each other by certificates"),
     ("ssl_min_protocol_version", "TLSv1.2", "nodes identify each other by certificates"),
+    ("ssl_sni", "off", "nodes identify each other by certificates"),
     ("password_encryption", "scram-sha-256", "passwords are stored as SCRAM secrets"),
     ("lc_messages", "C", "the agent reads the messages"),
     ("logging_collector", "off", "the guard keeps the log, in log/database.log"),
@@ -93,6 +95,7 @@ const MINIMUMS: &[(&str, u32)] =
 /// Whether this major version knows a setting.
 pub(super) fn is_supported(key: &str, major: u32) -> bool {
     match key {
+        "ssl_sni" | "wal_sender_shutdown_timeout" => major >= 19,
         "allow_in_place_tablespaces" => major >= 15,
         "recovery_init_sync_method" => major >= 14,
         _ => true,

@@ -20,8 +20,12 @@ const MAX_CALLS: usize = 1024;
 const LOOK_BEHIND: usize = 256;
 
 /// A session can change these settings, but `pg_settings` hides them from most roles.
-pub(super) const HIDDEN_SETTINGS: &[&str] =
-    &["dynamic_library_path", "extension_control_path", "session_preload_libraries"];
+pub(super) const HIDDEN_SETTINGS: &[&str] = &[
+    "dynamic_library_path",
+    "extension_control_path",
+    "output_plugin_libraries",
+    "session_preload_libraries",
+];
 /// Functions that leave state in the server's process.
 const STATEFUL_FUNCTIONS: &[&str] = &[
     "setseed",
