@@ -13,14 +13,18 @@ use trine_engine_core::common::safe_fs;
 use super::file::{Settings, settings_in, text_of};
 use crate::Postgres;
 use crate::backup::altered;
+use crate::binaries::data_major;
 use crate::session::PgSession;
 
 /// Values of the limits, by their names.
 pub(crate) type Limits = BTreeMap<String, u32>;
 
+/// From version 19 on, a value of this limit makes room for half as many locks.
+pub(crate) const LOCKS: &str = "max_locks_per_transaction";
+
 const DEFAULTS: [(&str, u32); 5] = [
     ("max_connections", 100),
-    ("max_locks_per_transaction", 64),
+    (LOCKS, 64),
     ("max_prepared_transactions", 0),
     ("max_wal_senders", 16),
     ("max_worker_processes", 8),
@@ -36,6 +40,7 @@ pub(crate) fn is_limit(name: &str) -> bool {
 pub(super) fn defaults(data: &Path, fitted: &Settings) -> Settings {
     let inherited = settings_in(&safe_fs::read_to_string(&data.join(INHERITED_FILE)).unwrap_or_default());
     let highest = |(name, usual): (&str, u32)| {
+        let usual = if name == LOCKS && data_major(data) >= Some(19) { 2 * usual } else { usual };
         let others = [fitted, &inherited].into_iter().filter_map(|all| number(all.get(name)?));
         (name.to_owned(), others.fold(usual, u32::max).to_string())
     };

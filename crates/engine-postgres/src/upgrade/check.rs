@@ -17,6 +17,10 @@ const OBSTACLES: &str = "select format('the logical replication slot %s would be
     union all select format('the transaction %L is prepared: commit it, or roll it back', gid) \
     from pg_prepared_xacts";
 
+/// Version 19 would not start with such a rule.
+const RADIUS: &str = "select 'PostgreSQL 19 has no RADIUS: remove these lines from engine.hba' \
+    from pg_hba_file_rules where auth_method = 'radius'";
+
 /// The libraries that a database needs, unless the user says where they are.
 const LIBRARIES: &str = "select list from (select probin from pg_proc where oid >= 16384 \
     union select current_setting('shared_preload_libraries')) libraries (list) \
@@ -28,6 +32,9 @@ impl Postgres {
         let new = new.known(self.config.allow_unknown_version)?;
         let session = self.new_session().await?;
         let mut obstacles = texts(&session, OBSTACLES).await?;
+        if new.major >= 19 {
+            obstacles.extend(texts(&session, RADIUS).await?);
+        }
         obstacles.extend(self.unlogged_obstacle().await?);
         for database in texts(&session, DATABASES).await? {
             let lists = texts(&self.new_session_in(&database).await?, LIBRARIES).await?;

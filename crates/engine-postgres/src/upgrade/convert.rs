@@ -11,6 +11,7 @@ use super::texts;
 use crate::backup::altered;
 use crate::binaries::PgBinaries;
 use crate::config::file::Settings;
+use crate::config::limits::LOCKS;
 use crate::config::of_data::{self, ORIGINS};
 use crate::control_data::ControlData;
 use crate::paths::{remove_tree, sync_all};
@@ -41,8 +42,21 @@ impl Postgres {
         let control = ControlData::read(&before, &self.account, data).await?;
         let (account, settings, fresh) = (&self.account, &*control.min_settings, &*self.paths.fresh);
         let old = PrivateRun { binaries: &before, account, data, folder: self.paths.private(), settings };
-        let new =
-            PrivateRun { binaries: &after, account, data: fresh, folder: self.paths.private(), settings };
+        let (mut limits, mut notes) = (settings.to_vec(), Vec::new());
+        let halves_locks = before.major < 19 && after.major >= 19;
+        if let Some((_, locks)) = limits.iter_mut().find(|(name, _)| halves_locks && name == LOCKS) {
+            let doubled = locks.saturating_mul(2);
+            if self.parameters().contains_key(LOCKS) || altered::read(data)?.contains_key(LOCKS) {
+                notes.push(format!(
+                    "to keep as many locks, run: trine set engine.parameters.{LOCKS}={doubled}"
+                ));
+            } else {
+                // The new control file gets this value, and each node inherits it from there.
+                *locks = doubled;
+            }
+        }
+        let (folder, settings) = (self.paths.private(), &*limits);
+        let new = PrivateRun { binaries: &after, account, data: fresh, folder, settings };
         remove_tree(&old.folder)?;
         self.configure_extensions(&old, Settings::new())?;
         let options =
@@ -67,7 +81,8 @@ impl Postgres {
         let updates = safe_fs::read_to_string(&new.folder.join("update_extensions.sql")).ok();
         remove_tree(&new.folder)?;
         let note = |sql: String| format!("update the extensions with `trine sql`:\n{}", sql.trim());
-        Ok(updates.map(note).into_iter().collect())
+        notes.extend(updates.map(note));
+        Ok(notes)
     }
 
     async fn init_like(
