@@ -154,18 +154,14 @@ impl Postgres {
             account: &self.account,
             workdir: &self.paths.tools,
         };
-        // With `-C`, PostgreSQL reads all settings in order to print one of them. It does not need a data
-        // directory for this.
-        let file = path.display();
-        let mut args = vec!["-C".to_owned(), "data_directory".to_owned()];
-        for setting in [
-            format!("config_file={file}"),
-            format!("data_directory={}", self.paths.tools.display()),
-            format!("hba_file={file}"),
-            format!("ident_file={file}"),
-        ] {
-            args.extend(["-c".to_owned(), setting]);
-        }
+        // With `-C`, PostgreSQL reads all settings in order to print one of them. Any folder will do as
+        // the data directory.
+        let args = [
+            "-C".to_owned(),
+            "data_directory".to_owned(),
+            format!("-D{}", self.paths.tools.display()),
+            format!("--config_file={}", path.display()),
+        ];
         let said = tool.run(&args, |_| {}).await?;
         remove_file(&path)?;
         if said.ok {
