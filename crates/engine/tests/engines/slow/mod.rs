@@ -4,3 +4,4 @@ mod containers;
 mod mysql;
 mod planted_links;
 mod postgres_copies;
+mod postgres_names;
