@@ -19,7 +19,7 @@ const OLDEST_DDL: &str = r"
     and (state = 'active' or state = 'idle in transaction' and usename <> 'trine_admin')
     and least(xact_start, query_start) <= clock_timestamp() - $1 * interval '1 second'
     and (query ~* ('(^|;)(\s|/\*.*\*/|--[^\n]*\n)*'
-            || '(alter|cluster|comment|create|drop|grant|refresh|reindex|revoke|truncate)\M')
+            || '(alter|cluster|comment|create|drop|grant|refresh|reindex|repack|revoke|truncate)\M')
         or pid in (select pid from pg_locks where locktype = 'object' and objid <> 0 or locktype = 'relation'
             and mode in ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock'))
         or query !~* '\m(vacuum|analy[sz]e)\M'
