@@ -27,6 +27,10 @@ use crate::{Postgres, timeline};
 /// How long a clean stop may make no progress.
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The slot of the subscriptions with `retain_dead_tuples`, which each primary creates anew. A standby can't
+/// drop it, and its feedback would keep the primary from removing any dead row.
+const CONFLICT_SLOT: &str = "pg_replslot/pg_conflict_detection";
+
 /// The offset of the system identifier in a WAL file (`xlp_sysid`).
 const WAL_IDENTITY_AT: u64 = 24;
 
@@ -209,6 +213,7 @@ impl Postgres {
         self.strip_auto_conf()?;
         self.account.write(&self.paths.data.join("standby.signal"), b"")?;
         remove_file(&self.paths.data.join("recovery.signal"))?;
+        remove_tree(&self.paths.data.join(CONFLICT_SLOT))?;
         let floor = self.tuning().floor.clone();
         self.launch_spec(floor)
     }

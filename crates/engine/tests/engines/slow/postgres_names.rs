@@ -9,7 +9,7 @@ use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
 use trine_engine::Engine;
 
-use crate::postgres::common::{Cluster, Node, bin_dir};
+use crate::postgres::common::{Cluster, Node, bin_dir, wait_until};
 
 /// The constants that list settings, and the text before each name in them.
 const TABLES: [(&str, &str); 7] = [
@@ -160,4 +160,25 @@ async fn each_version_knows_the_names_in_the_sources() {
     let names = settings.iter().chain(events.iter().flat_map(|(_, names)| names));
     let unknown: Vec<_> = names.filter(|name| !known.contains(*name)).collect();
     assert!(unknown.is_empty(), "no version knows {unknown:?}");
+}
+
+/// PostgreSQL 19 gives this name to a slot of its own, and refuses to drop it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_former_primary_keeps_no_slot_for_conflict_detection() {
+    let cluster = Cluster::new();
+    let mut config = cluster.config("n1");
+    config.bin_dir = Some("/var/cache/trine-postgresql-19/bin".into());
+    let node = Node::open(config);
+    node.engine.bootstrap().await.unwrap();
+    node.engine.start().await.unwrap();
+    node.promote_in(2).await;
+    let subscribe = "create subscription s connection '' publication p \
+        with (connect = false, retain_dead_tuples = true, synchronous_commit = on)";
+    node.sql(subscribe).await.unwrap();
+    let slots = "select slot_name from pg_replication_slots";
+    wait_until("the slot", || async { node.sql(slots).await.unwrap().contains("pg_conflict_detection") })
+        .await;
+    node.engine.stop().await.unwrap();
+    node.engine.start().await.unwrap();
+    assert_eq!(node.sql(slots).await.unwrap(), "");
 }
