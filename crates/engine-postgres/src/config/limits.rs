@@ -108,3 +108,17 @@ impl Postgres {
         self.guard.signal(Signal::INT)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_19_gets_as_much_room_for_locks() {
+        let data = tempfile::tempdir().unwrap();
+        for (major, locks) in [("18", "64"), ("19", "128")] {
+            std::fs::write(data.path().join("PG_VERSION"), major).unwrap();
+            assert_eq!(defaults(data.path(), &Settings::new())[LOCKS], locks);
+        }
+    }
+}
