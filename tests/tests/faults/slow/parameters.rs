@@ -154,27 +154,27 @@ fn cursors_on_standbys_of_version_19_hold_up_no_failover() {
         sql(
             cluster,
             &primary,
-            "create table t with (autovacuum_enabled = off) as select generate_series(1, 99) i",
+            "create table public.t with (autovacuum_enabled = off) as select generate_series(1, 99) i",
         )?;
-        sql(cluster, &primary, "delete from t where i > 50")?;
+        sql(cluster, &primary, "delete from public.t where i > 50")?;
         let mut readers = Vec::new();
         for node in before.standbys() {
             wait_until("the rows", LONG, || {
-                Ok(sql(cluster, &node, "select count(*) from t").is_ok_and(|count| count == "50"))
+                Ok(sql(cluster, &node, "select count(*) from public.t").is_ok_and(|count| count == "50"))
             })?;
             let reader = cluster.sql(&node, "postgres")?;
-            reader.rows("begin; declare c cursor for table t; fetch c")?;
+            reader.rows("begin; declare c cursor for table public.t; fetch c")?;
             readers.push(reader);
         }
         let waits = "select wait_event from pg_stat_activity where backend_type = 'startup'";
         for node in before.standbys() {
             wait_until("the replay waits", LONG, || {
-                sql(cluster, &primary, "vacuum t")?;
+                sql(cluster, &primary, "vacuum public.t")?;
                 Ok(sql(cluster, &node, waits)? == "BufferCleanup")
             })?;
         }
         // Each standby then has a commit behind the vacuum, which it must replay before it can lead.
-        sql(cluster, &primary, "insert into t values (0)")?;
+        sql(cluster, &primary, "insert into public.t values (0)")?;
         cluster.kill_node(&primary)?;
         cluster.wait_new_primary(before.epoch)?;
         drop(readers);
