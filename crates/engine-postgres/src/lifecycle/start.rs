@@ -213,7 +213,12 @@ impl Postgres {
         self.strip_auto_conf()?;
         self.account.write(&self.paths.data.join("standby.signal"), b"")?;
         remove_file(&self.paths.data.join("recovery.signal"))?;
-        remove_tree(&self.paths.data.join(CONFLICT_SLOT))?;
+        let slot = self.paths.data.join(CONFLICT_SLOT);
+        if slot.exists() {
+            let folder = slot.clone();
+            let removed = self.account.with_own_rights(move || fs::remove_dir_all(folder)).await;
+            removed.map_err(EngineError::io("remove", &slot))?;
+        }
         let floor = self.tuning().floor.clone();
         self.launch_spec(floor)
     }
