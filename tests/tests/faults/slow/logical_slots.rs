@@ -8,6 +8,7 @@ use std::{fs, thread};
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::DATABASE_PORT;
+use trine_tests::scenario::wait_event;
 use trine_tests::{Cluster, Options, checks, scenario, wait_until};
 
 pub(crate) const SOON: Duration = Duration::from_secs(60);
@@ -195,6 +196,8 @@ pub(crate) fn consumers_get_exactly_the_rows_that_stay(major: u32) {
         }
         on_primary(cluster, &PEEK.replace("peek", "get"))?;
         await_copies(cluster, &["idle", "live"])?;
+        // A copy that has crashed leads only after a comparison.
+        wait_event(cluster, &["proved by a comparison", &first], SOON)?;
         cluster.trine_ok(&["switchover", "--to", &first])?;
         live.catch_up()?;
         let again = ids(&on_primary(cluster, PEEK)?.join("\n"));
