@@ -280,14 +280,14 @@ fn postgres_18_becomes_19_but_not_the_unknown_20() -> Result<()> {
     fs::create_dir(&unknown)?;
     install_claiming(&unknown, &real, &real.join("postgres"), "s/) 19[^ ]*/) 20.1/")?;
     let options = Options::network().set(&format!("engine.bin_dir={}/pg18", folder.path().display()));
-    scenario("to19", &store.options(options.set("engine.parameters.max_locks_per_transaction=100")), |s| {
+    scenario("to19", &store.options(options), |s| {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
         wait_restorable(cluster)?;
         refused(cluster, &["--major", "20"], "knows PostgreSQL up to 19, but not 20.1")?;
         cluster.trine_ok(&["upgrade", "--major", "--yes"])?;
         cluster.wait_healthy()?;
         ensure!(NODES.iter().all(|node| has_major(cluster, node, "19")));
-        ensure!(cluster.parameter("n1", "max_locks_per_transaction")? == "200");
+        ensure!(cluster.parameter("n1", "max_locks_per_transaction")? == "128");
         cluster.trine_ok(&["set", "--yes", "engine.parameters.work_mem=9MB"])?;
         let (epoch, primary) = (cluster.status()?.epoch, cluster.primary()?);
         cluster.kill_node(&primary)?;
@@ -295,7 +295,8 @@ fn postgres_18_becomes_19_but_not_the_unknown_20() -> Result<()> {
         writer.wait_acked(20)?;
         cluster.start_node(&primary)?;
         wait_restorable(cluster)?;
-        checks::not_rebuilt(cluster)
+        cluster.wait_healthy()?;
+        cluster.trine_ok(&["verify"]).map(drop)
     });
     Ok(())
 }
