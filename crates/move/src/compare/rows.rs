@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::suspects::{Hashes, Key, LOOKS, Suspects};
-use crate::error::MoveResult;
+use crate::error::{MoveResult, answer};
 use crate::server::{Row, Server, Session, postgres_literal};
 
 /// How long a statement should take, and how many rows it reads.
@@ -91,6 +91,10 @@ impl Table {
         )
     }
 
+    fn row(&self, key: &Key) -> String {
+        format!("select * from {} where {};", self.from, self.term(key, key.len(), "="))
+    }
+
     fn groups(&self, count: u64) -> String {
         let Self { hash, from, .. } = self;
         format!("select concat(count(*), ' ', sum({hash})), {hash} % {count} from {from} group by 2")
@@ -163,6 +167,8 @@ pub(super) struct Scan {
     pub(super) took: Duration,
     pub(super) looked: Duration,
     pub(super) suspects: Suspects,
+    /// The first row with other values, and the columns in which it differs.
+    example: Option<(Key, Vec<String>)>,
     pub(super) refusal: Option<String>,
     /// Whether the refusal has come only once.
     pub(super) is_unsure: bool,
@@ -180,9 +186,7 @@ impl Scan {
     /// A query for each row that differs.
     pub(super) fn queries(&self) -> impl Iterator<Item = String> {
         let keys = self.suspects.differing().filter(|_| self.groups == 0).take(MAX_DIFFERENCES);
-        keys.map(|key| {
-            format!("select * from {} where {};", self.table.from, self.table.term(key, key.len(), "="))
-        })
+        keys.map(|key| self.table.row(key))
     }
 
     pub(super) fn can_go_on(&self) -> bool {
@@ -216,7 +220,10 @@ impl Scan {
             counts.filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
         let least = if self.differing() >= MAX_DIFFERENCES { "at least " } else { "" };
         let details = if self.groups > 0 { String::new() } else { format!(": {least}{}", parts.join(", ")) };
-        (!parts.is_empty()).then(|| format!(" differ{details}"))
+        let columns = self.example.as_ref().filter(|(_, names)| !names.is_empty());
+        let columns =
+            columns.map_or(String::new(), |(_, names)| format!(", such as in {}", names.join(", ")));
+        (!parts.is_empty()).then(|| format!(" differ{details}{columns}"))
     }
 
     /// Reads the next part of the table. May be dropped at any time.
@@ -286,6 +293,17 @@ impl Scan {
         }
         self.is_shrinking = self.suspects.len() < before;
         self.is_cut_short = !self.is_read && self.differing() >= MAX_DIFFERENCES;
+        let changed = self.suspects.first_changed().filter(|_| self.groups == 0).cloned();
+        self.example.take_if(|(key, _)| changed.as_ref() != Some(&*key));
+        if let Some(key) = changed.filter(|_| self.example.is_none()) {
+            let (source, copy) =
+                answer(pair.both(&self.table, &self.table.row(&key)).await)?.unwrap_or_default();
+            let mut names = Vec::new();
+            if let (Some(a), Some(b)) = (source.first(), copy.first()) {
+                names.extend(a.names.iter().filter(|name| a.named(name) != b.named(name)).cloned());
+            }
+            self.example = Some((key, names));
+        }
         Ok(())
     }
 }

@@ -66,6 +66,13 @@ impl Suspects {
         self.0.iter().filter(|(_, row)| row.unchanged >= LOOKS).map(|(key, _)| key)
     }
 
+    /// The key of a row that both servers have, with other values.
+    pub(super) fn first_changed(&self) -> Option<&Key> {
+        let mut rows = self.0.iter();
+        rows.find(|(_, row)| row.unchanged >= LOOKS && row.is_on_source && row.copy.is_some())
+            .map(|(key, _)| key)
+    }
+
     /// The numbers of the rows that are missing, are only in the copy, and have other values.
     pub(super) fn counts(&self) -> [usize; 3] {
         [(true, false), (false, true), (true, true)].map(|kind| {
