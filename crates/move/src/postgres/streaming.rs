@@ -67,6 +67,21 @@ fn offset(position: &str) -> u64 {
     position.split_once('/').map_or(0, |(high, low)| half(high) << 32 | half(low))
 }
 
+/// Each version pads a position in its own way.
+fn is_zero(position: &str) -> bool {
+    position.split('/').all(|half| u64::from_str_radix(half, 16) == Ok(0))
+}
+
+async fn check_identity(node: &Node, source: &mut Session) -> MoveResult {
+    let identity = source.row("select system_identifier from pg_control_system()").await?.number::<i64>(0)?;
+    if node.has_copy()
+        && node.control(["Database system identifier:"]).await? != [identity.cast_unsigned().to_string()]
+    {
+        return Err(stranded("another server answers at the source's address"));
+    }
+    Ok(())
+}
+
 impl Way for Streaming {
     async fn follow(&mut self, work: &Move) -> MoveResult {
         let node = Node::of(work)?;
@@ -116,7 +131,7 @@ impl Way for Streaming {
                 .stdout;
             let records = String::from_utf8_lossy(&records);
             let is_final = records.lines().count() == 1 && records.contains("CHECKPOINT_SHUTDOWN");
-            if backup == "0/0" && (is_final || is_forced) {
+            if is_zero(&backup) && (is_final || is_forced) {
                 self.check_down(work).await?;
                 match Witness::load(work)?.doubt(offset(&checkpoint), BootClock.wall_ms()) {
                     Some(why) if !is_forced => break why,
@@ -148,6 +163,7 @@ impl Way for Streaming {
         }
         // Any node cleans up for all, so a lost one leaves nothing either.
         let (name, mut source) = (&work.name, work.source.open(None).await?);
+        check_identity(&Node::of(work)?, &mut source).await?;
         source
             .run(format!(
                 "select pg_terminate_backend(pid) from pg_stat_replication where application_name ~ '^{name}'"
@@ -206,13 +222,7 @@ impl Streaming {
         if !node.has_copy() {
             drop_slots(&mut source, &format!("slot_name = '{slot}'")).await?;
         }
-        let identity =
-            source.row("select system_identifier from pg_control_system()").await?.number::<i64>(0)?;
-        if node.has_copy()
-            && node.control(["Database system identifier:"]).await? != [identity.cast_unsigned().to_string()]
-        {
-            return Err(stranded("another server answers at the source's address"));
-        }
+        check_identity(node, &mut source).await?;
         let orders = if node.has_copy() { String::new() } else { source_orders(work, &mut source).await? };
         source.run("set log_statement = none; set log_min_error_statement = panic").await?;
         source
@@ -375,4 +385,15 @@ async fn complete_roles(work: &Move) -> MoveResult {
             "select 'create database app owner app' where 'app' not in (select datname from pg_database)",
         )
         .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_position_is_a_number() {
+        assert!(is_zero("0/0") && is_zero("0/00000000"));
+        assert!(!is_zero("0/02000028") && !is_zero(""));
+    }
 }
