@@ -7,6 +7,24 @@ pub const DATABASES: &str = "select datname::text from pg_database where datallo
     and datname not in ('rdsadmin', 'cloudsqladmin', 'alloydbadmin', 'alloydbmetadata', \
     'azure_maintenance', 'azure_sys') order by 1";
 
+/// Views and rules reach a foreign table with the user mapping of their owner.
+macro_rules! superuser_code {
+    () => {
+        "select format('alter role %I superuser; -- for %s', rolname, what), what, quote_ident(rolname) from \
+         (select tableoid, oid, proowner from pg_proc where prosecdef and oid >= 16384 union select \
+         c.tableoid, c.oid, relowner from pg_class c join pg_rewrite w on ev_class = c.oid join pg_depend on \
+         (classid, objid, refclassid) = (w.tableoid, w.oid, c.tableoid) join pg_foreign_table on ftrelid = \
+         refobjid) x (class, id, owner) join pg_roles r on r.oid = owner, pg_identify_object(class, id, 0) \
+         o, translate(format('the %s %I.%s', o.type, current_database(), o.identity), chr(10) || chr(13), \
+         '  ') what where rolsuper and rolname not in ('trine', 'trine_admin') and o.schema !~ '^pg_temp' \
+         and not exists (select from pg_depend where (classid, objid, deptype) = (class, id, 'e'))"
+    };
+}
+
+/// The code in a database that needs its owner to be a superuser. Each row has the statement that lets it go
+/// on, the object, and the owner.
+pub const SUPERUSER_CODE: &str = superuser_code!();
+
 /// Checks that mean something only on the old server, while it runs with its own settings.
 pub const OF_OLD_SERVER: &[MoveCheck] = &[
     MoveCheck::warning(
@@ -84,6 +102,14 @@ pub const LIBRARIES: MoveCheck = MoveCheck::warning(
 /// Checks of the data itself. An adoption and an import run them, too.
 pub const OF_EACH_DATABASE: &[MoveCheck] = &[
     MoveCheck::warning(
+        "code that runs as a superuser",
+        // An adoption, which asks as `trine`, keeps the superusers.
+        concat!(superuser_code!(), " and session_user <> 'trine'"),
+        "After a move by subscriptions or an import, its owner is no superuser, so `trine promote` refuses.",
+        "give it another owner; or, if you trust all code that it calls, run these in the cluster with \
+         `trine sql`",
+    ),
+    MoveCheck::warning(
         "roles without a password",
         "select rolname::text from pg_authid where rolcanlogin and rolpassword is null and not rolsuper and \
          rolname !~ '^trine' order by 1",
@@ -102,7 +128,7 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "unlogged tables",
         "select current_database() || '.' || oid::regclass from pg_class where relpersistence = 'u' and \
          relkind = 'r' order by 1",
-        "A failover empties them, and they lengthen the pause of a switchover.",
+        "A failover or a move by streaming empties them, and they lengthen the pause of a switchover.",
         "alter table … set logged",
     ),
 ];

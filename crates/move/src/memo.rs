@@ -36,6 +36,10 @@ pub(crate) struct Memo {
     pub(crate) replaced: BTreeMap<String, [String; 2]>,
     /// In PostgreSQL: the logins that the source has allowed. Taking one away there is a part of the switch.
     pub(crate) logins: BTreeSet<String>,
+    /// In PostgreSQL: whether each database was read-only when the move first saw it.
+    pub(crate) was_read_only: BTreeMap<String, bool>,
+    /// In PostgreSQL: the errors of the restore of each database's schema.
+    pub(crate) restore_errors: BTreeMap<String, BTreeSet<String>>,
     /// In MariaDB: whether a promotion may have made the sessions of the source read-only.
     pub(crate) has_closed_source: bool,
     /// The statements that are due after the promotion, each with its database.

@@ -12,7 +12,7 @@ use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::{safe_fs, tool};
 
-use super::requirements;
+use super::settings::inherited;
 use crate::error::{MoveInError, MoveResult};
 use crate::server::{Session, output, with_parameter};
 use crate::state::Move;
@@ -108,7 +108,7 @@ pub(super) async fn copy(work: &Move, node: &Node, source: &mut Session) -> Move
         )));
     }
     // The source's configuration may be outside its data directory.
-    let mut settings = requirements::inherited(&work.source).await?;
+    let mut settings = inherited(&work.source).await?;
     settings.retain(|name, _| LOCALE.contains(&&**name));
     settings.insert("wal_level".to_owned(), source.row("show wal_level").await?.text(0));
     // The copy has the source's replication origins, and does not start without room for them.

@@ -4,19 +4,20 @@
 //! The copy grows under another name, so an earlier one stays until it is complete. A database has a
 //! subscription only while its rows fit the slot.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
 use futures::{SinkExt as _, TryStreamExt as _};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
-use tokio::process::Child;
+use tokio::process::{Child, Command};
 use tokio::time::{Instant, timeout};
 
 use super::catalog::{WITH_ROWS, schema};
 use super::confinement::{END_GUARD, GUARD, RELEASE, confine};
 use super::publication::publish;
-use super::{OF_USERS, QUOTED, for_version, literal, pause, quoted};
+use super::{OF_USERS, QUOTED, for_version, literal, pause, quoted, roles};
 use crate::error::{MoveInError, MoveResult, answer};
 use crate::server::{Driver, POSTGRES_SESSION, Server, Session, output, with_parameter};
 use crate::state::{Move, log};
@@ -24,6 +25,14 @@ use crate::state::{Move, log};
 const NEW: &str = "trine_move_new";
 const OLD: &str = "trine_move_old";
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
+/// So many errors of a restore are remembered.
+const MAX_ERRORS: usize = 50;
+/// How the entries for the database itself begin in the table of contents of a dump.
+const OF_DATABASE: [&str; 4] =
+    ["DATABASE ", "ACL - DATABASE ", "COMMENT - DATABASE ", "SECURITY LABEL - DATABASE "];
+/// These statements of a dump fail without harm. The database exists already, and the other two objects stay
+/// with the cluster's superuser, because no other role may own them. Nothing runs as their owner.
+const HARMLESS: [&str; 3] = ["CREATE DATABASE ", "ALTER EVENT TRIGGER ", "ALTER FOREIGN DATA WRAPPER "];
 
 /// The options with which the session's database was created.
 const OPTIONS: &str = "select concat_ws(' ', format('template template0 encoding %L lc_collate %L \
@@ -111,17 +120,18 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
 
     let mut new = target.open(Some(NEW)).await?;
     new.run(format!("{GUARD}; {}", if options.is_true(3) { "drop schema public" } else { "" })).await?;
-    let refused = restore(&target, NEW, &file, &["--section=pre-data"]).await?;
+    let mut refused = restore(&target, NEW, &file, &["--section=pre-data"]).await?;
     new.run(END_GUARD).await?;
     new.run_generated(RELEASE).await?;
     confine(&mut new, &path).await?;
     let writer = work.confined_target()?.open(Some(NEW)).await?;
     let copied = copy_rows(work, database, &snapshot, writer).await;
-    copied
-        .map_err(|error| refused.iter().fold(error, |error, first| error.at(format!("after \"{first}\""))))?;
+    copied.map_err(|error| {
+        refused.iter().take(1).fold(error, |error, first| error.at(format!("after \"{first}\"")))
+    })?;
     drop(holder);
     work.progress(format!("making the indexes and statistics of {database}"));
-    restore(&target, NEW, &file, &["--section=post-data", "--jobs=2"]).await?;
+    refused.extend(restore(&target, NEW, &file, &["--section=post-data", "--jobs=2"]).await?);
     confine(&mut new, &path).await?;
     new.run(format!(
         "drop publication if exists {name}; set synchronous_commit = local; set lock_timeout = 0"
@@ -147,13 +157,21 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
         }
     }
     admin.run(format!("drop database if exists {OLD} with (force)")).await?;
-    // With an empty list, this gives the database its owner, rights and settings.
-    restore(&target, home, &file, &["--create", "--use-list=/dev/null"]).await?;
-    std::fs::remove_file(file)?;
+    // This gives the database its owner, rights, settings and comment.
+    let mut listing = Command::new(work.source.bin_dir.clone().unwrap_or_default().join("pg_restore"));
+    let entries = output(listing.args(["--list", "--create"]).arg(&file)).await?;
+    let own_entries = entries.lines().filter(|line| {
+        line.splitn(4, ' ').nth(3).is_some_and(|entry| OF_DATABASE.iter().any(|head| entry.starts_with(head)))
+    });
+    let list = file.with_extension("list");
+    std::fs::write(&list, own_entries.collect::<Vec<_>>().join("\n"))?;
+    refused
+        .extend(restore(&target, home, &file, &["--create", "--use-list", &list.to_string_lossy()]).await?);
+    [file, list].iter().try_for_each(std::fs::remove_file)?;
     // pg_cron wants the database's own name.
     let mut renamed = target.open(Some(database)).await?;
     for name in source.texts("select extname from pg_extension where extname = 'pg_cron'").await? {
-        answer(renamed.run(format!("create extension {name}")).await)?.err().iter().for_each(log);
+        refused.extend(answer(renamed.run(format!("create extension {name}")).await)?.err());
     }
     // The source may be closed already.
     admin.run(format!("alter database {own} reset default_transaction_read_only")).await?;
@@ -161,7 +179,15 @@ async fn copy_to_slot(work: &Move, source: &mut Session, database: &str, slot: &
     for login in logins.iter().filter(|login| login.starts_with("grant")) {
         drop(answer(admin.run(login).await)?);
     }
+    let probe = format!(
+        "select '{}' where not has_database_privilege(to_regrole('app'), \
+         (select oid from pg_database where datname = 'app'), 'connect')",
+        roles::APP_CONNECTS
+    );
+    admin.run_generated(probe).await?;
+    let errors: BTreeSet<String> = refused.into_iter().take(MAX_ERRORS).collect();
     work.remember(&mut admin, |memo| {
+        memo.restore_errors.insert(database.to_owned(), errors);
         memo.spellings.extend(spellings);
         memo.schemas.insert(database.to_owned(), before.digest(database));
     })
@@ -218,29 +244,40 @@ async fn create_slot(
     }
 }
 
-/// Goes on after errors, because the comparison names what is missing. Returns the first of them.
-async fn restore(
-    target: &Server,
-    database: &str,
-    file: &Path,
-    options: &[&str],
-) -> MoveResult<Option<String>> {
+/// The errors in the output of `pg_restore`, without the statements and values, which may have passwords.
+fn errors(said: &str) -> Vec<String> {
+    // pg_cron is created later, and the comparison names what it then lacks.
+    let is_harmless = |statement: &str| {
+        HARMLESS.iter().any(|head| statement.starts_with(head))
+            || statement.split([' ', '.']).any(|word| ["cron", "pg_cron"].contains(&word))
+    };
+    let error = |report: &str| {
+        // The reports of two jobs may be mixed.
+        let statements: Vec<&str> =
+            report.lines().filter_map(|line| line.strip_prefix("Command was: ")).collect();
+        let line = report.lines().next()?;
+        let text = line.split_once("ERROR:  ").map_or(line, |(_, text)| text);
+        let text = text.split(" at or near ").flat_map(|text| text.split(": \"")).next()?;
+        (statements.is_empty() || !statements.into_iter().all(is_harmless)).then(|| text.to_owned())
+    };
+    said.split("pg_restore: error: ").skip(1).filter_map(error).collect()
+}
+
+/// Goes on after errors, and returns them. Each is a difference.
+async fn restore(target: &Server, database: &str, file: &Path, options: &[&str]) -> MoveResult<Vec<String>> {
     let mut command = target.tool("pg_restore", &target.url(Some(database)));
     command.env(
         "PGOPTIONS",
         "-c session_replication_role=replica -c synchronous_commit=local -c role=none \
         -c default_transaction_read_only=off",
     );
-    let ran = command.arg("--no-tablespaces").args(options).arg(file).output().await?;
-    let said = String::from_utf8_lossy(&ran.stderr);
-    // The other lines repeat statements, which may have passwords.
-    let errors: Vec<&str> = said
-        .lines()
-        .filter(|line| line.starts_with("pg_restore: error"))
-        .skip(usize::from(database != NEW))
-        .collect();
+    let ran = command.env("LC_ALL", "C").arg("--no-tablespaces").args(options).arg(file).output().await?;
+    if ran.status.code().is_none() {
+        return Err(MoveInError::failed(format!("pg_restore has ended with {}", ran.status)));
+    }
+    let errors = errors(&String::from_utf8_lossy(&ran.stderr));
     errors.iter().for_each(log);
-    Ok(errors.first().map(|&line| line.to_owned()))
+    Ok(errors)
 }
 
 /// Each table has a transaction of its own, so that the source's other tables stay free.
@@ -311,4 +348,20 @@ async fn copy_rows(work: &Move, database: &str, snapshot: &str, mut writer: Sess
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_error_of_a_restore_counts_unless_its_statement_is_harmless() {
+        let failed = "pg_restore: error: could not execute query: ERROR:  ";
+        let said = format!(
+            "{failed}permission denied\nHINT:  No.\nCommand was: ALTER EVENT TRIGGER e OWNER TO postgres;\n\n\
+             {failed}invalid value: \"secret\"\nCommand was: CREATE USER MAPPING secret;\n\n\
+             pg_restore: error: out of memory\n"
+        );
+        assert_eq!(errors(&said), ["invalid value", "out of memory"]);
+    }
 }

@@ -10,6 +10,8 @@ use crate::state::Move;
 
 /// PostgreSQL keeps this spelling, which tells the promotion's setting from a person's.
 const OWN_VALUE: &str = "YeS";
+/// Matches all other spellings of true.
+const PERSONS_VALUES: &str = "(?!YeS)([oO][nN]|[tTyY1].*)";
 
 /// Continues a query of `pg_database d`.
 fn has_setting(values: &str) -> String {
@@ -24,8 +26,52 @@ fn open(databases: &[String]) -> String {
     format!(
         "from pg_database d where datname = any ({}) and not {}",
         array(databases),
-        has_setting("on|true|yes|1")
+        has_setting(PERSONS_VALUES)
     )
+}
+
+/// The others.
+pub(super) fn read_only(databases: &[String]) -> String {
+    format!(
+        "from pg_database d where datname = any ({}) and {}",
+        array(databases),
+        has_setting(PERSONS_VALUES)
+    )
+}
+
+/// Remembers which databases are read-only at first sight, and returns those that still are. Later, the same
+/// setting is a step of the switch.
+pub(super) async fn archives(
+    work: &Move,
+    (source, target): (&mut Session, &mut Session),
+    databases: &[String],
+) -> MoveResult<Vec<String>> {
+    let mut closed = source.texts(format!("select datname {}", read_only(databases))).await?;
+    work.remember(target, |memo| {
+        for name in databases {
+            memo.was_read_only.entry(name.clone()).or_insert(closed.contains(name));
+        }
+    })
+    .await?;
+    closed.retain(|name| work.memo.borrow().was_read_only.get(name) == Some(&true));
+    Ok(closed)
+}
+
+/// Of the cluster's `databases`, makes only the `archives` read-only.
+pub(super) async fn keep_archives(
+    target: &mut Session,
+    databases: &[String],
+    archives: &[String],
+) -> MoveResult {
+    let query = format!(
+        "select format('alter database %I set default_transaction_read_only = on', datname) {}; \
+         select format('alter database %I reset default_transaction_read_only', datname) {} and \
+         datname <> all ({})",
+        open(archives),
+        read_only(databases),
+        array(archives)
+    );
+    target.run_generated(query).await
 }
 
 /// Why the source may get further writes.

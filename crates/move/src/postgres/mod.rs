@@ -10,6 +10,7 @@ mod pause;
 mod publication;
 pub(crate) mod requirements;
 pub(crate) mod roles;
+mod settings;
 mod streaming;
 mod subscriptions;
 mod witness;
@@ -36,6 +37,8 @@ const PROVIDERS: &str = "(select rolname from pg_roles where rolname in ('rdsadm
     'rdstopmgr', 'rdsproxyadmin', 'rdswriteforwarduser', 'cloudsqladmin', 'cloudsqlagent', \
     'cloudsqlimportexport', 'cloudsqlreplica', 'cloudsqlobservability', 'cloudsqlsuperuser', 'azuresu', \
     'azure_superuser') or rolname = 'replication' and to_regrole('azuresu') is not null)";
+/// Matches the names of their extensions, and of their further roles.
+const OF_PROVIDERS: &str = "'^(aws|rds|apg|google|cloudsql|alloydb|azure|pgaadauth)(_|$)'";
 /// Begins a query for names that the cluster reads, which may have more keywords.
 const QUOTED: &str = "set local quote_all_identifiers = on;";
 const CLUSTER_ROLES: &str = "('trine', 'trine_admin', 'trine_replication', 'trine_move')";
@@ -57,13 +60,15 @@ fn array(texts: &[String]) -> String {
 
 /// Replaces the columns that a server of this version lacks.
 fn for_version(query: &str, version: u32) -> String {
-    const NEWER: [(&str, u32, &str); 6] = [
+    const NEWER: [(&str, u32, &str); 8] = [
         ("p.prokind", 11, "(case when p.proisagg then 'a' else 'f' end)"),
         ("k.conparentid", 11, "0"),
         ("i.indnkeyatts", 11, "i.indnatts"),
         ("a.attgenerated", 12, "''"),
         ("t.tgparentid", 13, "0"),
         ("a.attcompression", 14, "''"),
+        ("r.prqual", 15, "null::pg_node_tree"),
+        ("r.prattrs", 15, "null::int2[]"),
     ];
     let lacking = NEWER.iter().filter(|(_, since, _)| version / 10_000 < *since);
     lacking.fold(query.to_owned(), |query, (column, _, instead)| query.replace(column, instead))
@@ -77,16 +82,11 @@ async fn databases(server: &Server, session: &mut Session, excluded: &[String]) 
     all.retain(|name| !excluded.contains(name));
     // Each server has this one, and most leave it empty.
     if all.iter().any(|name| name == "postgres") {
-        let used = format!(
-            "{OF_USERS} table rel union all select unnest(extconfig) from pg_extension \
-             union all select oid from pg_proc where pronamespace in (table ns) and \
-             (tableoid, oid) not in (table ext) union all select oid from pg_largeobject_metadata limit 1"
-        );
-        let rows = match session.row("select current_database() = 'postgres'").await?.is_true(0) {
-            true => session.rows(used).await?,
-            false => server.open(Some("postgres")).await?.rows(used).await?,
+        let is_used = match session.row("select current_database() = 'postgres'").await?.is_true(0) {
+            true => catalog::is_used(session).await?,
+            false => catalog::is_used(&mut server.open(Some("postgres")).await?).await?,
         };
-        all.retain(|name| name != "postgres" || !rows.is_empty());
+        all.retain(|name| name != "postgres" || is_used);
     }
     Ok(all)
 }

@@ -1,94 +1,96 @@
 //! What a PostgreSQL needs for each way of a move, and which of its settings the cluster needs.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use tokio::process::Command;
 use trine_engine::postgres::LOCALE;
 use trine_protocol::{MoveOrders, SiteSource};
 
-use super::{OF_USERS, databases, for_version, literal, programs};
+use super::settings::inherited;
+use super::{OF_PROVIDERS, OF_USERS, databases, for_version, literal, programs};
 use crate::error::{MoveResult, answer};
 use crate::plan::MovePlan;
-use crate::server::{Row, Server, Session, output};
+use crate::server::{Server, Session, output};
 
-/// With [`LOCALE`], the settings that change what a statement does or returns.
-const BEHAVIOUR: &str = "array_nulls,backslash_quote,bytea_output,check_function_bodies,\
-    default_transaction_deferrable,default_transaction_isolation,extra_float_digits,gin_fuzzy_search_limit,\
-    idle_in_transaction_session_timeout,idle_session_timeout,lo_compat_privileges,lock_timeout,\
-    max_locks_per_transaction,max_prepared_transactions,quote_all_identifiers,row_security,search_path,\
-    standard_conforming_strings,statement_timeout,transaction_timeout,transform_null_equals,xmlbinary,\
-    xmloption";
-
-/// Continues [`OF_USERS`]. If such a table is published, the source refuses to update it.
-pub(super) const UNFIT: &str = ", unfit as (select c.oid, case when relreplident <> 'f' and i.indkey is null \
-    then 'has no primary key, or a deferrable one: add a key, or use replica identity full' \
-    else 'has a generated column in its \
-    replica identity: give it a primary key of plain columns, and use replica identity default' end why \
+/// Continues [`OF_USERS`]. If such a table is published, the source refuses to update it. `identity` is the
+/// replica identity that would mend this.
+pub(super) const UNFIT: &str = ", unfit as (select c.oid, case when relreplident = 'f' or i.indkey is not \
+    null then null when exists (select from pg_index where indrelid = c.oid and indisprimary and \
+    indimmediate) then 'default' else 'full' end as identity \
     from pg_class c left join pg_index i on indrelid = c.oid and indimmediate and (indisreplident and \
     relreplident = 'i' or indisprimary and relreplident = 'd') where c.oid in (table rel) and relkind = 'r' \
     and (relreplident <> 'f' and i.indkey is null or exists (select from pg_attribute a where \
     attrelid = c.oid and not attisdropped and a.attgenerated <> '' and (attnum = any (i.indkey) or \
     relreplident = 'f' and current_setting('server_version_num')::int >= 180000))))";
 
-const OF_SERVER: &str = "select 'wal_level is not logical' where current_setting('wal_level') <> 'logical';
+/// Each row of these queries is a sentence, and the statements that mend it. From version 19 on, the first
+/// logical slot raises `replica` to `logical`.
+const OF_SERVER: &str = "select 'wal_level is not logical: set it, and restart the server', \
+    'alter system set wal_level = logical;' where current_setting('wal_level') <> 'logical' and \
+    (current_setting('wal_level') <> 'replica' or current_setting('server_version_num')::int < 190000);
     select 'it is a standby: follow its primary' where pg_is_in_recovery();
-    select format('%I lacks the right REPLICATION', session_user) where not exists (select from pg_roles \
+    select format('%I lacks the right REPLICATION', session_user), format(case when \
+    to_regrole('rds_replication') is null then 'alter role %I replication;' else \
+    'grant rds_replication to %I;' end, session_user) where not exists (select from pg_roles \
     where rolname = session_user and (rolsuper or rolreplication) or rolname = 'rds_replication' and \
     pg_has_role(oid, 'usage'))";
 
-const OF_DATABASE: &str = "select format('%I.%s %s', current_database(), oid::regclass, why) from (\
-    table unfit union all select c.oid, case \
-    when relkind = 'r' and not pg_has_role(relowner, 'usage') then \
-    format('belongs to %s: grant this role to %I', relowner::regrole, session_user) \
-    when not has_table_privilege(c.oid, 'select') or not has_schema_privilege(relnamespace, 'usage') then \
-    format('can not be read: grant select on it, and usage on its schema, to %I', session_user) \
-    when relkind <> 'r' then null \
-    when relpersistence = 'u' then 'is unlogged: use set logged' \
-    when row_security_active(c.oid) then \
-    format('hides rows by row security: alter role %I bypassrls', session_user) \
-    when not exists (select from pg_index where indrelid = c.oid and (indisprimary or indisreplident)) \
-    and exists (select from pg_attribute join pg_type t on t.oid = atttypid where attrelid = c.oid and \
-    typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$') \
-    then 'has no primary key, and a column that can not be compared: add a key' end \
-    from pg_class c where c.oid in (table rel) and relkind in ('r', 'p', 'S')) x where why is not null;
+/// What version 19 has removed.
+const BEFORE_19: &str = "select 'PostgreSQL 19 has no standard_conforming_strings = off: make sure that no \
+    client needs it, and turn it on', string_agg(s, E'\\n') from (select E'alter system set \
+    standard_conforming_strings = on;\\nselect pg_reload_conf();' from pg_settings where name = \
+    'standard_conforming_strings' and reset_val = 'off' union all select format('alter role %s%s reset \
+    standard_conforming_strings;', coalesce(nullif(setrole, 0)::regrole::text, 'all'), ' in database ' || \
+    quote_ident(datname)) from pg_db_role_setting left join pg_database d on d.oid = setdatabase, \
+    unnest(setconfig) c where c ~* '^standard_conforming_strings=(of|f|n|0)') x (s) having count(*) > 0;
+    select format('PostgreSQL 19 allows no line break in a name: rename %I', n) from (select rolname from \
+    pg_roles union select datname from pg_database) x (n) where n ~ '[\\r\\n]'";
+
+const OF_DATABASE: &str = ", found (id, why, fix) as (select oid, case identity \
+    when 'default' then 'has a primary key, but does not use it as its replica identity' \
+    when 'full' then 'has no primary key, or a deferrable one: add a key, or use whole rows' \
+    else 'has a generated column in its replica identity: give it a primary key of plain columns, and use \
+    replica identity default' end, 'alter table ' || oid::regclass || ' replica identity ' || identity \
+    from unfit union all select c.oid, why, fix from pg_class c, lateral (select * from (values \
+    (0, relkind = 'r' and not pg_has_role(relowner, 'usage') and relowner in (select oid from pg_roles where \
+    rolsuper), 'belongs to a superuser: move as a superuser, or give it another owner', null), \
+    (1, relkind = 'r' and not pg_has_role(relowner, 'usage'), format('belongs to %s', relowner::regrole), \
+    format('grant %s to %I', relowner::regrole, session_user)), \
+    (2, not has_schema_privilege(relnamespace, 'usage'), 'is in a schema that can not be read', \
+    format('grant usage on schema %s to %I', relnamespace::regnamespace, session_user)), \
+    (3, not has_table_privilege(c.oid, 'select'), 'can not be read', \
+    format('grant select on %s to %I', c.oid::regclass, session_user)), \
+    (4, relkind = 'r' and relpersistence = 'u', 'is unlogged', \
+    format('alter table %s set logged', c.oid::regclass)), \
+    (5, relkind = 'r' and row_security_active(c.oid), 'hides rows by row security', \
+    format('alter role %I bypassrls', session_user)), \
+    (6, relkind = 'r' and not exists (select from pg_index where indrelid = c.oid and (indisprimary or \
+    indisreplident)) and exists (select from pg_attribute join pg_type t on t.oid = atttypid where \
+    attrelid = c.oid and typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$'), \
+    'has no primary key, and a column that can not be compared: add a key', null) \
+    ) v (n, applies, why, fix) where applies order by n limit 1) v \
+    where c.oid in (table rel) and relkind in ('r', 'p', 'S')) \
+    select format('%s %s', case when count(*) = 1 then format('%I.%s', current_database(), \
+    min(id)::regclass) else format('each of %s tables in %I', count(*), current_database()) end, why), \
+    string_agg(distinct fix || ';', E'\\n') from found group by why, case when fix is null then id end \
+    order by 1;
     select format('%I has large objects, which no subscription copies: use streaming, or an import', \
     current_database()) from pg_largeobject_metadata limit 1;
-    select format('%I needs the right CREATE on the database %I', session_user, current_database()) \
+    select format('%I needs the right CREATE on the database %I', session_user, current_database()), \
+    format('grant create on database %I to %I;', current_database(), session_user) \
     where not has_database_privilege(current_database(), 'create')";
 
-/// The names and values that a client gets. NULL: the move's role or database has a value of its own.
-pub(super) async fn settings(server: &Server) -> MoveResult<Vec<Row>> {
-    // The function that reads the path must not be looked for on it.
-    let query = format!(
-        "set search_path = ''; set statement_timeout = 0; select lower(name), case when not exists (select \
-         from pg_db_role_setting, unnest(setconfig) c where split_part(c, '=', 1) = name and setrole in \
-         (0, (select oid from pg_roles where rolname = session_user)) and setdatabase in (0, (select oid \
-         from pg_database where datname = current_database()))) and source <> 'client' then reset_val end \
-         from pg_settings where lower(name) = any ('{{{BEHAVIOUR},{}}}')",
-        LOCALE.join(",")
-    );
-    server.open_plain(None).await?.rows(query).await
-}
-
-/// The values that the source gives to all clients, unless they are PostgreSQL's own.
-pub(super) async fn inherited(server: &Server) -> MoveResult<BTreeMap<String, String>> {
-    let mut session = server.open(None).await?;
-    let by_name =
-        |rows: Vec<Row>| rows.iter().map(|row| (row.text(0), row.text(1))).collect::<BTreeMap<_, _>>();
-    let usual = by_name(session.rows("select lower(name), boot_val from pg_settings").await?);
-    let in_files = "select lower(name), setting from pg_file_settings where applied order by seqno";
-    let mut in_files = by_name(answer(session.rows(in_files).await)?.unwrap_or_default());
-    let rows = settings(server).await?;
-    let known = rows.iter().filter_map(|row| {
-        Some((row.text(0), row.bytes(1).map(|_| row.text(1)).or(in_files.remove(&row.text(0)))?))
-    });
-    Ok(known.filter(|(name, value)| LOCALE.contains(&&**name) || usual.get(name) != Some(value)).collect())
+async fn with_statements(source: &mut Session, query: &str) -> MoveResult<Vec<String>> {
+    let rows = source.rows(query).await?;
+    // A line break in a name must not make the rest of the sentence look like a statement.
+    let texts = rows.iter().map(|row| format!("{}\n{}", row.text(0).replace(['\r', '\n'], " "), row.text(1)));
+    Ok(texts.map(|text| text.trim_end().to_owned()).collect())
 }
 
 /// What subscriptions would lose in the session's database, or would break there.
 pub(super) async fn obstacles(source: &mut Session) -> MoveResult<Vec<String>> {
-    source.texts(for_version(&format!("{OF_USERS}{UNFIT} {OF_DATABASE}"), source.version)).await
+    let query = for_version(&format!("{OF_USERS}{UNFIT}{OF_DATABASE}"), source.version);
+    with_statements(source, &query).await
 }
 
 /// Why streaming would not do, as the end of a sentence.
@@ -131,12 +133,8 @@ async fn missing_extensions(source: &mut Session, programs: &Path, major: u32) -
     let Some(folder) = folders.find(|folder| folder.join("plpgsql.control").exists()) else {
         return Ok(Vec::new());
     };
-    let names = source
-        .texts(
-            "select extname from pg_extension where extname !~ \
-             '^(aws|rds|apg|google|azure|pgaadauth)(_|$)'",
-        )
-        .await?;
+    let names =
+        source.texts(format!("select extname from pg_extension where extname !~ {OF_PROVIDERS}")).await?;
     let missing = names.iter().filter(|name| !folder.join(format!("{name}.control")).exists());
     Ok(missing
         .map(|name| format!("this machine lacks the extension {name}: install it on every node, or drop it"))
@@ -146,7 +144,10 @@ async fn missing_extensions(source: &mut Session, programs: &Path, major: u32) -
 pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool) -> MoveResult<MovePlan> {
     let (major, programs) = programs(server.bin_dir.as_deref(), Path::new(""))?;
     let (mut session, mut settings) = (server.open(None).await?, inherited(server).await?);
-    settings.retain(|name, _| !orders.own_settings.contains(name));
+    // In TOML, a dot in a name may begin a table.
+    let is_own =
+        |name: &str| orders.own_settings.iter().any(|own| name.split('.').next() == Some(own.as_str()));
+    settings.retain(|name, _| !is_own(name));
     let mut locales = session
         .texts(format!(
             "select unnest(array[datcollate, datctype]) from pg_database where datname <> all ({}) and \
@@ -176,7 +177,10 @@ pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool)
             obstacles,
         });
     };
-    obstacles.extend(session.texts(OF_SERVER).await?);
+    obstacles.extend(with_statements(&mut session, OF_SERVER).await?);
+    if major >= 19 {
+        obstacles.extend(with_statements(&mut session, BEFORE_19).await?);
+    }
     if session.version / 10_000 > major {
         obstacles.push("it is newer than the nodes: install its version, or set engine.bin_dir".to_owned());
     }
@@ -190,13 +194,15 @@ pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool)
             Err(why) => obstacles.push(format!("{why}. Allow this, or add --exclude-database {database}")),
         }
     }
-    obstacles.extend(session.texts(format!(
-        "select format('each database needs a slot and a sender: raise %s to %s', name, used + {0}) from \
+    let limits = format!(
+        "select format('each database needs a slot and a sender: raise %s, and restart the server', name), \
+         format('alter system set %s = %s;', name, used + {0}) from \
          (select 'max_replication_slots', count(*) from pg_replication_slots where slot_name !~ \
          '^trine_move_' union all select 'max_wal_senders', count(*) from pg_stat_replication where \
          application_name !~ '^trine_move_') x (name, used) where current_setting(name)::int < used + {0}",
         all.len()
-    )).await?);
+    );
+    obstacles.extend(with_statements(&mut session, &limits).await?);
     // The source may get further databases.
     let workers = all.len() + 4;
     for (name, needed, usual) in [

@@ -1,7 +1,7 @@
 //! The statements that make the roles of a server, with the hashes of their passwords and with their rights.
 //!
 //! A superuser becomes a role without a login, because the endpoints would open it to the network. Its views
-//! and functions keep their access to all rows.
+//! and functions keep their access to all rows and to the server's statistics.
 
 use super::{CLUSTER_ROLES, PROVIDERS, array, literal};
 use crate::definitions::{Definition, step};
@@ -9,7 +9,7 @@ use crate::error::MoveResult;
 use crate::server::{Row, Session};
 
 /// For each role in `r`: its name, its attributes, and its further statements. A list that quotes its items
-/// can't be set from one literal.
+/// can't be set from one literal. A comment may be in the encoding of any database.
 const STATEMENTS: &str = "select quote_ident(rolname), concat_ws(' ',
     case when rolinherit then 'inherit' else 'noinherit' end,
     case when rolbypassrls or rolsuper then 'bypassrls' else 'nobypassrls' end,
@@ -27,6 +27,9 @@ const STATEMENTS: &str = "select quote_ident(rolname), concat_ws(' ',
     union all select format('do %L', format('begin grant pg_read_all_data, pg_write_all_data to %I; \
         exception when undefined_object then end', rolname))
     where rolsuper and rolname <> 'app'
+    union all select format('grant pg_monitor to %I', rolname) where rolsuper and rolname <> 'app'
+    union all select format('comment on role %I is %s', rolname, coalesce('E''' || replace(encode(replace(
+        shobj_description(r.id, 'pg_authid'), '\\', '\\\\')::bytea, 'escape'), '''', '''''') || '''', 'null'))
     union all select format(case when c ~ '^(search_path|temp_tablespaces|[a-z]+_preload_libraries)='
         then 'select pg_catalog.set_config(%1$L, %2$L, true); alter role %3$I %4$s set %1$I from current'
         else 'alter role %3$I %4$s set %1$I = %2$L' end,
@@ -35,6 +38,9 @@ const STATEMENTS: &str = "select quote_ident(rolname), concat_ws(' ',
     where setrole = r.id PARAMETERS order by 1)) from r order by 1";
 const PARAMETERS: &str = "union all select format('grant %s on parameter %I to %I', privilege_type, parname, \
     rolname) from pg_parameter_acl, aclexplode(paracl) where grantee = r.id and not rolsuper";
+
+/// The nodes check their endpoints with this login.
+pub(super) const APP_CONNECTS: &str = "grant connect on database app to app";
 
 pub(crate) async fn shows_passwords(source: &mut Session) -> MoveResult<bool> {
     Ok(source.row("select has_column_privilege('pg_authid', 'rolpassword', 'select')").await?.is_true(0))

@@ -80,6 +80,7 @@ impl Subscriptions {
         }
         let subscribed = continued(work, source, target).await?;
         let all = databases(&work.source, source, &orders.excluded_databases).await?;
+        let archives = fence::archives(work, (&mut *source, &mut *target), &all).await?;
         // In this order, a role that is created meanwhile exists here before it gets its login.
         let (logins, known) = (source.texts(roles::logins(&all)).await?, work.memo.borrow().logins.clone());
         synchronize(work, target, &roles::read(source).await?, false).await?;
@@ -114,6 +115,7 @@ impl Subscriptions {
         if work.subject() != subject {
             *target = work.target()?.open(None).await?;
         }
+        fence::keep_archives(target, &all, &archives).await?;
         work.rehearsed.set(self.databases.values().filter_map(|database| database.pause).sum());
         Ok(all)
     }
@@ -319,8 +321,16 @@ impl Way for Subscriptions {
             }
         }
         let mut source = work.source.open(None).await?;
+        let (found, own) = (source.row(IDENTITY).await?.text(0), target.row(IDENTITY).await?);
+        // The memo has gone with the role, if an earlier worker has come this far.
+        if found == own.text(0) || work.memo.borrow().identity.as_ref().is_some_and(|known| *known != found) {
+            return Err(MoveInError::failed(format!(
+                "another server answers at the source's address, so the old one keeps the slots and \
+                 publications {name}*: drop them there, and run `trine follow --cancel`"
+            )));
+        }
         // The slots for the copy of a later table end with the subscriber's identity.
-        let own = target.row(IDENTITY).await?.number::<i64>(0)?.cast_unsigned();
+        let own = own.number::<i64>(0)?.cast_unsigned();
         drop_slots(&mut source, &format!("slot_name ~ '^{name}|^pg_.*_sync_.*_{own}$'")).await?;
         for database in databases(&work.source, &mut source, &work.site().orders.excluded_databases).await? {
             work.source
