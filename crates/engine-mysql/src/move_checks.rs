@@ -29,6 +29,53 @@ macro_rules! tables {
     };
 }
 
+/// The condition for the users' tables in `mysql` and `sys`: all but those of a version, a plugin or a
+/// provider.
+macro_rules! is_users_system_table {
+    () => {
+        "(table_schema in ('mysql', 'sys') and table_name not rlike '^(\
+         (columns|global|procs|proxies|tables)_priv|(column|index|table|innodb_index|innodb_table)_stats|\
+         (engine|server)_cost|(general|slow)_log|component|db|default_roles|event|func|global_grants|\
+         gtid_executed|host|password_history|plugin|proc|role_edges|roles_mapping|servers|\
+         transaction_registry|user|sys_config|heartbeat|time_zone|(audit_log|aurora|az|backup|cloudsql|\
+         firewall|gtid_slave|help|ndb|rds|replication|slave|spider|time_zone|wsrep|_)_.*)$')"
+    };
+}
+
+/// The condition for the users' tables in `mysql` and `sys`, which stay behind in a move.
+pub const IS_USERS_SYSTEM_TABLE: &str = is_users_system_table!();
+
+/// The query for all objects of users in `mysql` and `sys`.
+pub const IN_SYSTEM_DATABASES: &str = concat!(
+    "select concat('table ', table_schema, '.', table_name) from information_schema.tables where ",
+    is_users_system_table!(),
+    " and table_type not like '%VIEW' union all select concat(kind, ' ', db, '.', name) from (\
+     select 'view' kind, table_schema db, table_name name, definer from information_schema.views \
+     where table_schema in ('mysql', 'sys') union all \
+     select lower(routine_type), routine_schema, routine_name, definer from information_schema.routines \
+     where routine_schema in ('mysql', 'sys') union all \
+     select 'trigger', trigger_schema, trigger_name, definer from information_schema.triggers \
+     where trigger_schema in ('mysql', 'sys') union all \
+     select 'event', event_schema, event_name, definer from information_schema.events \
+     where event_schema in ('mysql', 'sys')) o \
+     where definer not rlike '^((mysql|mariadb)[.]sys|rdsadmin|azure_superuser)@' \
+     and name not rlike '^((Add|Drop)GeometryColumn|user|version|(az|cloudsql|rds)_.*)$'"
+);
+
+const LEFT_BEHIND: MoveCheck = MoveCheck::warning(
+    "objects of users in the databases mysql and sys",
+    IN_SYSTEM_DATABASES,
+    "Only an adoption takes them along. In a move, each is a difference.",
+    "move them to another database",
+);
+const SHORT_LOG: MoveCheck = MoveCheck::warning(
+    "the binary log is kept for less than a day",
+    "show global variables where variable_name = 'binlog_expire_logs_seconds' \
+     and value + 0 between 1 and 86399",
+    "A move stops if the server removes log that was written during the first copy.",
+    "set global binlog_expire_logs_seconds = 604800",
+);
+
 const RESERVED: MoveCheck = MoveCheck::warning(
     "names that are the cluster's",
     "select concat('the user ', user) from mysql.user where user in ('trine', 'trine_admin', \
@@ -55,12 +102,17 @@ const MARIADB_SETTINGS: MoveCheck = settings(
      'COMMAND-LINE', 'SQL') and variable_name not rlike 'dir$|^ssl|socket|^port|pid_file|bind_|server_id' \
      order by 1",
 );
+/// MySQL calls a setting dynamic as soon as any session has set it for itself. Those that clients and trine
+/// set in this way are left out here; a move lists their global values.
 const MYSQL_SETTINGS: MoveCheck = settings(
     "select concat(variable_name, ' = ', if(variable_name rlike 'passw|pwd|token|secret', '...', \
      variable_value)) \
      from performance_schema.variables_info join performance_schema.global_variables using (variable_name) \
      where variable_source <> 'COMPILED' and variable_name not rlike \
-     'dir$|^ssl|socket|^port|pid_file|bind_|server_id' order by 1",
+     'dir$|^ssl|socket|^port|pid_file|bind_|server_id' and not (variable_source = 'DYNAMIC' and \
+     variable_name rlike '^(autocommit|character_set_|collation_|completion_type|foreign_key_checks|\
+     max_execution_time|net_write_timeout|print_identified|show_gipk|sql_|time_zone|wait_timeout)') \
+     order by 1",
 );
 
 const OTHER_ENGINES: MoveCheck = MoveCheck::warning(
@@ -138,8 +190,8 @@ const OLD_PLUGIN: MoveCheck = MoveCheck::note(
 #[must_use]
 pub fn of_old_server(dialect: Dialect) -> &'static [MoveCheck] {
     match dialect {
-        Dialect::MariaDb => &[RESERVED, ONLY_LOCAL, MARIADB_SETTINGS],
-        Dialect::MySql => &[RESERVED, ONLY_LOCAL, OLD_PLUGIN, MYSQL_SETTINGS],
+        Dialect::MariaDb => &[RESERVED, LEFT_BEHIND, SHORT_LOG, ONLY_LOCAL, MARIADB_SETTINGS],
+        Dialect::MySql => &[RESERVED, LEFT_BEHIND, SHORT_LOG, ONLY_LOCAL, OLD_PLUGIN, MYSQL_SETTINGS],
     }
 }
 

@@ -3,6 +3,7 @@
 
 use trine_endpoint::mysql_tokens;
 
+use super::literal;
 use crate::definitions::{Definition, Step, step};
 use crate::error::MoveResult;
 use crate::server::Session;
@@ -98,10 +99,23 @@ fn parts(grant: &str) -> Vec<Step> {
         .filter(|(rights, _)| !rights.contains(", "))
     {
         Some((rights, rest)) => {
-            rights.split(',').map(|right| step(format!("GRANT {right} {rest}"))).collect()
+            rights.split(',').map(|right| step(dynamic_grant(right.trim(), rest))).collect()
         }
         None => vec![step(grant)],
     }
+}
+
+fn dynamic_grant(right: &str, rest: &str) -> String {
+    let grant = |rights: &str| format!("GRANT {rights} {rest}");
+    if right != "SET_USER_ID" {
+        return grant(right);
+    }
+    // MySQL 8.2 has split this right.
+    format!(
+        "set @g = {} /*!80200 , @g = {} */; prepare g from @g; execute g",
+        literal(&grant(right)),
+        literal(&grant("SET_ANY_DEFINER, ALLOW_NONEXISTENT_DEFINER"))
+    )
 }
 
 /// What differs for the accounts in each move.

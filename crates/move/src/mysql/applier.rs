@@ -300,16 +300,12 @@ impl Applier {
             log(&why);
             return Err(why);
         }
-        // MySQL logs `CREATE TABLE … SELECT` with these words, and its rows follow.
-        let text = statement
-            .text
-            .strip_suffix(b" START TRANSACTION")
-            .filter(|_| statement.text.starts_with(b"CREATE TABLE"));
-        let mut outcome = session.run(text.unwrap_or(&statement.text)).await;
+        let text = statement.standalone();
+        let mut outcome = session.run(&text).await;
         // A lock was not free.
         while outcome.as_ref().is_err_and(|error| error.has_code("1205") || error.has_code("1213")) {
             tokio::time::sleep(BATCH_TIME).await;
-            outcome = session.run(text.unwrap_or(&statement.text)).await;
+            outcome = session.run(&text).await;
         }
         if let Err(why) = answer(outcome)? {
             self.applied.is_defining = false;

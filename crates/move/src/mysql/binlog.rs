@@ -12,15 +12,16 @@ use super::accounts;
 use super::applier::{Applied, Applier, Changes};
 use super::copy::{copy_databases, copy_zones};
 use super::events::{BinlogPosition, LogFile, log_end};
-use super::fence::{self, Fence};
-use super::requirements::{ZONE, obstacles, replicates, zone_offsets};
+use super::fence::{self, Fence, STOPS_SUPERUSERS};
+use super::requirements::{obstacles, replicates};
+use super::settings::{ZONE, zone_offsets};
 use super::{catalogs, of_users, schema};
 use crate::compare::Comparison;
 use crate::definitions::{Definition, synchronize};
 use crate::error::{MoveInError, MoveResult, answer};
 use crate::memo::Memo;
 use crate::server::{IS_READ_ONLY, Session, output};
-use crate::state::{Move, stranded};
+use crate::state::{Move, log, stranded};
 use crate::way::Way;
 
 /// After a commit in spite of `read_only`, the source counts as open for so long.
@@ -73,9 +74,16 @@ impl Binlog {
         {
             return Err(stranded("the source has no tables any more"));
         }
-        let applied = match applied.filter(|applied| !is_given_up && !applied.is_defining) {
-            Some(applied) => applied,
-            None => Box::pin(copy(work, &mut source, &mut target, server, copies)).await?,
+        let applied = match applied {
+            Some(applied) if !is_given_up && !applied.is_defining => applied,
+            earlier => {
+                log(&match earlier {
+                    None => "a copy begins, because the cluster has no complete one",
+                    Some(_) if is_given_up => "a new copy begins, because of `trine follow --copy-again`",
+                    Some(_) => "a new copy begins, because a change of the schema was not completed",
+                });
+                Box::pin(copy(work, &mut source, &mut target, server, copies)).await?
+            }
         };
         // A crash may have cut commits out of its log.
         let uptime: i64 = source.row("show global status like 'Uptime'").await?.number(1)?;
@@ -99,6 +107,7 @@ impl Binlog {
             if !std::mem::take(&mut self.changes.schema) {
                 return Err(error);
             }
+            log(&error);
             (source, target, applier) = self.open(work).await?;
             synchronize(work, &mut target, &definitions(&mut source).await?.0, true).await?;
             self.apply(work, &mut source, &mut applier).await?;
@@ -121,9 +130,7 @@ impl Binlog {
         }
         self.was_read_only = is_read_only;
         self.bypassed.take_if(|at| !is_read_only || at.elapsed() > DISTRUST);
-        if self.bypassed.is_some()
-            && !source.row("select false /*!50708 or @@super_read_only */").await?.is_true(0)
-        {
+        if self.bypassed.is_some() && !source.row(format!("select {STOPS_SUPERUSERS}")).await?.is_true(0) {
             obstacle = Some(
                 "it has committed within the last minute although it is read-only: stop its superusers, \
                  and turn event_scheduler off"

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use trine_engine::mysql::move_checks::{IN_SYSTEM_DATABASES, IS_USERS_SYSTEM_TABLE};
+
 use super::accounts::{self, APP, HAS_HOST_NAME, OWN_USERS};
 use super::copy::ZONE_TABLES;
 use super::schema::{Column, layouts};
-use super::{of_users, quoted, requirements};
+use super::{defaults, is_listed, of_users, quoted, requirements, settings};
 use crate::compare::{Catalog, Table, queries};
 use crate::error::{MoveResult, answer};
 use crate::server::{Row, Session};
@@ -22,22 +24,50 @@ const SPELLINGS: [(&str, &str); 8] = [
     ("_latin1'", "'"),
     ("NO_AUTO_CREATE_USER,", ""),
 ];
+/// Rights that a later version has under another name.
+const RENAMED: [(&str, &str); 2] =
+    [("SET_USER_ID", "SET_ANY_DEFINER"), ("REPLICATION CLIENT", "BINLOG MONITOR")];
 
 fn normalize(kind: &str, row: &mut Row) {
     for (name, value) in row.names.iter().zip(&mut row.values).skip(1) {
         // The rest of an account is a part of its login.
         if kind == "account"
             && !name.ends_with("_priv")
-            && !["default_role", "user_attributes"].contains(&&**name)
+            && !["default_role", "secret_attributes"].contains(&&**name)
         {
             *value = None;
-        } else if (name == "definition" || name == "sql_mode" || name.contains("collation"))
-            && let Some(text) = value.as_ref().filter(|text| text.contains(&b'_'))
+        } else if is_listed("definition sql_mode collation* *collation *collation_name character_set*", name)
+            && let Some(text) =
+                value.as_ref().filter(|text| text.contains(&b'_') || text.starts_with(b"utf8"))
         {
             let text = String::from_utf8_lossy(text).into_owned();
             *value = Some(SPELLINGS.iter().fold(text, |text, (old, new)| text.replace(old, new)).into());
         }
     }
+}
+
+/// Replaces `REST(table: exceptions)` by the other columns that the table has in this version.
+async fn with_rest(session: &mut Session, query: &str) -> MoveResult<String> {
+    let Some((head, rest)) = query.split_once("REST(") else { return Ok(query.to_owned()) };
+    let (inner, tail) = rest.split_once(')').unwrap_or_default();
+    let (table, exceptions) = inner.split_once(':').unwrap_or_default();
+    let mut columns = session.texts(format!("show columns from {table}")).await?;
+    columns.retain(|name| !is_listed(exceptions, &name.to_lowercase()));
+    let columns: Vec<String> = columns.iter().map(|name| quoted(name)).collect();
+    Ok(format!("{head}{}{tail}", columns.join(", ")))
+}
+
+/// Writes the values of the defaults over their spellings.
+async fn with_defaults(session: &mut Session, columns: &mut [Row]) -> MoveResult {
+    let exact: BTreeMap<String, String> =
+        defaults::read(session).await?.into_iter().map(|(name, value)| (name.join("."), value)).collect();
+    for row in columns {
+        let at = row.names.iter().position(|name| name == "default");
+        if let Some((exact, value)) = exact.get(&row.text(0)).zip(at.and_then(|at| row.values.get_mut(at))) {
+            *value = Some(exact.clone().into());
+        }
+    }
+    Ok(())
 }
 
 async fn objects(session: &mut Session) -> MoveResult<Catalog> {
@@ -59,19 +89,27 @@ async fn objects(session: &mut Session) -> MoveResult<Catalog> {
             .fold(head, |head, (column, rest)| head + &of_users(column) + rest);
         let query =
             query.replace("ACCOUNT", "concat(quote(user), '@', quote(host))").replace("COMPARED", &compared);
-        let mut rows = answer(session.rows(query).await)?;
+        let reading = async {
+            let query = with_rest(session, &query).await?;
+            let mut rows = session.rows(query).await?;
+            if kind == "column" {
+                with_defaults(session, &mut rows).await?;
+            }
+            Ok(rows)
+        };
+        let mut rows: Result<Vec<Row>, String> = answer(reading.await)?;
         rows.iter_mut().flatten().for_each(|row| normalize(kind, row));
-        // A view has columns too, and rights outlast their table.
+        // A view has columns too, which follow from its definition.
         if let Ok(rows) = &mut rows {
-            let exists =
-                |parent: &str| ["table", "view"].iter().any(|kind| catalog.get(kind, parent).is_some());
+            let exists = |parent: &str| catalog.get("table", parent).is_some();
             rows.retain(|row| {
                 row.named("parent").is_none_or(|parent| exists(&String::from_utf8_lossy(parent)))
             });
         }
         catalog.add("", kind, rows);
     }
-    catalog.add("", "setting", answer(requirements::settings(session).await)?);
+    catalog.add("", "in a system database, the", answer(session.rows(IN_SYSTEM_DATABASES).await)?);
+    catalog.add("", "setting", answer(settings::read(session).await)?);
     Ok(catalog)
 }
 
@@ -108,7 +146,7 @@ fn row_hash(columns: &[Column]) -> String {
 }
 
 async fn tables(source: &mut Session) -> MoveResult<Vec<Table>> {
-    let mut condition = of_users("table_schema");
+    let mut condition = format!("({} or {IS_USERS_SYSTEM_TABLE})", of_users("table_schema"));
     if !source.rows("select 1 from mysql.time_zone_name limit 1").await?.is_empty() {
         condition = format!("({condition} or {ZONE_TABLES})");
     }
@@ -152,31 +190,39 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<(Catalog, Catalog)> {
     let marked = format!(
         "select concat('the source writes ? for characters such as emoji in a default or a label: check ', \
          table_schema, '.', table_name, '.', column_name) from information_schema.columns where {} and \
-         character_set_name = 'utf8mb4' and (column_type like '%?%' or column_default like '%?%')",
+         character_set_name = 'utf8mb4' and (column_type like '%?%' or column_default like '%?%' and \
+         data_type not like '%char')",
         of_users("table_schema")
     );
     source.notes.extend(there.texts(marked).await?);
     source.obstacles = requirements::obstacles(&mut there).await?;
     // What follows differs in each move, between the versions, or by a person's choice.
-    let known = async |session: &mut Session| {
-        session
-            .texts("show privileges")
-            .await
-            .map(|all| all.iter().map(|name| name.to_uppercase()).collect::<BTreeSet<_>>())
+    let known: BTreeSet<String> =
+        there.texts("show privileges").await?.iter().map(|name| name.to_uppercase()).collect();
+    let is_of_app = |name: &str| {
+        ["SHOW DATABASES", "XA_RECOVER_ADMIN"].iter().any(|right| name == format!("{right} of {APP}"))
     };
-    let of_one_version = &known(&mut there).await? ^ &known(&mut here).await?;
-    let is_compared = |name: &str| {
-        let (right, account) = name.split_once(" of ").unwrap_or_default();
-        !(of_one_version.contains(right)
-            || account == APP && ["SHOW DATABASES", "XA_RECOVER_ADMIN"].contains(&right))
-    };
-    source.retain("global right", is_compared);
-    copy.retain("global right", is_compared);
+    source.retain("global right", |name| {
+        let has_successor = |(old, new): &(&str, &str)| {
+            name.starts_with(old)
+                && !known.contains(*new)
+                && copy.get("global right", &name.replacen(old, new, 1)).is_some()
+        };
+        !is_of_app(name) && !RENAMED.iter().any(has_successor)
+    });
+    copy.retain("global right", |name| {
+        let is_known = name.split_once(" of ").is_some_and(|(right, _)| known.contains(right));
+        !is_of_app(name) && (is_known || source.get("global right", name).is_some())
+    });
     copy.retain("database", |name| name != "app" || source.get("database", name).is_some());
     copy.retain("login of", |name| source.get("login of", name).is_some());
     let own = work.site().orders.own_settings;
-    source
-        .retain("setting", |name| copy.get("setting", name).is_some() && !own.iter().any(|own| own == name));
+    // What only the source has, such as a plugin's setting, counts if a person has set it.
+    let chosen = settings::chosen(&mut there).await?;
+    source.retain("setting", |name| {
+        let is_in = |names: &[String]| names.iter().any(|other| other == name);
+        (copy.get("setting", name).is_some() || is_in(&chosen)) && !is_in(&own)
+    });
     copy.retain("setting", |name| source.get("setting", name).is_some());
     Ok((source, copy))
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::Instant;
 
 use super::applier::Changes;
 use super::events::{BinlogPosition, log_end};
 use super::schema::{Schema, layouts};
 use super::transfer::{copy_table, stays_locked};
-use super::{accounts, of_users, quoted};
+use super::{accounts, defaults, of_users, quoted, snapshot};
 use crate::definitions::{Step, run_steps, steps};
 use crate::error::{MoveInError, MoveResult};
 use crate::server::Session;
@@ -17,10 +17,6 @@ use crate::state::{Move, log};
 pub(super) const ZONE_TABLES: &str = "table_schema = 'mysql' and table_name like 'time_zone%'";
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the writers of a MySQL may wait for the snapshot, and how much longer for each table.
-const LOCK_TIME: (Duration, Duration) = (Duration::from_millis(500), Duration::from_micros(500));
-const SNAPSHOT: &str = "set transaction isolation level repeatable read; \
-    start transaction with consistent snapshot";
 
 fn full_name([database, table]: &[String; 2]) -> String {
     format!("{}.{}", quoted(database), quoted(table))
@@ -28,14 +24,11 @@ fn full_name([database, table]: &[String; 2]) -> String {
 
 /// Replaces the cluster's databases. Returns the position whose state they have.
 pub(super) async fn copy_databases(work: &Move, source: &mut Session) -> MoveResult<BinlogPosition> {
-    if !source.is_mariadb() {
-        await_writers(work, source).await?;
-    }
     work.progress("copying the schema".to_owned());
     let (mut reader, before) = (work.source.open(None).await?, log_end(source).await?.0);
     let (schema, tables) = (Schema::read(source).await?, layouts(source, &of_users("table_schema")).await?);
-    let position =
-        snapshot(work, source, &mut reader, tables.iter().map(|(name, _)| full_name(name)).collect()).await?;
+    let defaults = defaults::read(source).await?;
+    let position = snapshot::begin(work, source, &mut reader).await?;
     if Changes::between(work, source, &before, &position).await?.schema {
         return Err(MoveInError::failed("the source's schema has changed while the copy began"));
     }
@@ -61,6 +54,7 @@ pub(super) async fn copy_databases(work: &Move, source: &mut Session) -> MoveRes
     let errors = run_steps(&mut writer, named(&schema.tables)).await?;
     writer.run("create database if not exists app").await?;
     errors.first().map_or(Ok(()), |first| Err(MoveInError::failed(first)))?;
+    defaults::restore(&mut writer, &defaults).await?;
     let (mut bytes, mut told) = (0, Instant::now());
     let locked = tables.iter().filter(|(_, columns)| stays_locked(&reader, columns));
     let (id, locked): (_, Vec<&str>) = (reader.id, locked.map(|([_, table], _)| table.as_str()).collect());
@@ -104,65 +98,6 @@ pub(super) async fn copy_databases(work: &Move, source: &mut Session) -> MoveRes
             .await?;
     }
     Ok(position)
-}
-
-/// The lock would wait for a long transaction, and all other writers for the lock.
-async fn await_writers(work: &Move, source: &mut Session) -> MoveResult {
-    let query = "set time_zone = 'SYSTEM'; select trx_mysql_thread_id from information_schema.innodb_trx \
-        where trx_lock_structs > 0 and trx_started < now() - interval 1 second order by trx_started; \
-        set time_zone = '+00:00'";
-    while let Some(id) = source.texts(query).await?.first() {
-        work.progress(format!("the copy waits for the end of a transaction on the source: connection {id}"));
-        sleep(REPORT_INTERVAL).await;
-    }
-    Ok(())
-}
-
-/// Only MariaDB knows the position of a snapshot. RDS allows no global lock, so MySQL's tables are locked.
-async fn snapshot(
-    work: &Move,
-    source: &mut Session,
-    reader: &mut Session,
-    tables: Vec<String>,
-) -> MoveResult<BinlogPosition> {
-    if source.is_mariadb() {
-        let status = |name: &str| {
-            format!(
-                "(select variable_value from information_schema.session_status \
-                 where variable_name = '{name}')"
-            )
-        };
-        let row = reader
-            .row(format!(
-                "{SNAPSHOT}; select {}, {}",
-                status("binlog_snapshot_file"),
-                status("binlog_snapshot_position")
-            ))
-            .await?;
-        return Ok(BinlogPosition { file: row.text(0), offset: row.number(1)? });
-    }
-    let mut locker = work.source.open(None).await?;
-    let (id, limit) = (locker.id, LOCK_TIME.0 + LOCK_TIME.1.mul_f64(tables.len() as f64));
-    let locked = timeout(limit, async {
-        if !tables.is_empty() {
-            // The server's own limits end the lock if this machine is lost.
-            let seconds = limit.as_secs() + 2;
-            locker
-                .run(format!(
-                    "set lock_wait_timeout = {seconds}, wait_timeout = {seconds}; lock tables {} read",
-                    tables.join(" read, ")
-                ))
-                .await?;
-        }
-        reader.run(SNAPSHOT).await?;
-        let (position, _) = log_end(&mut locker).await?;
-        locker.run("unlock tables").await.map(|()| position)
-    })
-    .await;
-    drop(source.run(format!("kill {id}")).await);
-    locked.unwrap_or_else(|_| {
-        Err(MoveInError::failed("the source's writers have left no moment for the snapshot"))
-    })
 }
 
 /// The tables of the time zones, unless the source has none.

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::statement::{Statement, decompress, short_text};
 use crate::error::{MoveInError, MoveResult};
-use crate::server::{Driver, Server, Session};
+use crate::server::{Driver, Row, Server, Session};
 
 const HEADER: usize = 19;
 /// The source sends at once what it has, but one event may have a gigabyte.
@@ -27,14 +27,25 @@ pub(super) struct BinlogPosition {
     pub(super) offset: u64,
 }
 
+impl BinlogPosition {
+    pub(super) fn of(row: &Row) -> MoveResult<Self> {
+        Ok(Self { file: row.text(0), offset: row.number(1)? })
+    }
+}
+
+pub(super) fn log_end_query(source: &Session) -> &'static str {
+    if !source.is_mariadb() && source.version >= 80_200 {
+        "show binary log status"
+    } else {
+        "show master status"
+    }
+}
+
 /// Where the source's log ends, and whether it has a filter.
 pub(super) async fn log_end(source: &mut Session) -> MoveResult<(BinlogPosition, bool)> {
-    let is_new = !source.is_mariadb() && source.version >= 80_200;
-    let row = source.row(if is_new { "show binary log status" } else { "show master status" }).await?;
-    Ok((
-        BinlogPosition { file: row.text(0), offset: row.number(1)? },
-        !(row.text(2) + &row.text(3)).is_empty(),
-    ))
+    let query = log_end_query(source);
+    let row = source.row(query).await?;
+    Ok((BinlogPosition::of(&row)?, !(row.text(2) + &row.text(3)).is_empty()))
 }
 
 pub(super) enum Entry {
@@ -59,6 +70,8 @@ pub(super) struct LogFile {
     pub(super) began: u32,
     /// The end of the last event.
     pub(super) offset: u64,
+    /// That of the last commit.
+    pub(super) xid: u64,
 }
 
 fn malformed() -> MoveInError {
@@ -89,7 +102,8 @@ impl LogFile {
                 let mut format = Vec::new();
                 event.write(BinlogVersion::Version4, &mut format)?;
                 let offset = from.offset.max(event.header().log_pos().into());
-                return Ok(Self { stream, is_mariadb, format, began: event.header().timestamp(), offset });
+                let began = event.header().timestamp();
+                return Ok(Self { stream, is_mariadb, format, began, offset, xid: 0 });
             }
         }
     }
@@ -122,7 +136,10 @@ impl LogFile {
                 Statement::read(data, header.timestamp(), self.is_mariadb, kind == 165)
                     .ok_or_else(malformed)?,
             ),
-            16 => Entry::Commit,
+            16 => {
+                self.xid = u64::from_le_bytes(*data.first_chunk().ok_or_else(malformed)?);
+                Entry::Commit
+            }
             19 => {
                 let rest = &mut data.get(8..).ok_or_else(malformed)?;
                 let (database, _, table) = (short_text(rest), rest.split_off_first(), short_text(rest));

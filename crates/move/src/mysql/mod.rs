@@ -5,11 +5,14 @@ mod applier;
 mod binlog;
 mod catalog;
 mod copy;
+mod defaults;
 mod events;
 mod fence;
 mod json;
 pub(crate) mod requirements;
 mod schema;
+mod settings;
+mod snapshot;
 mod statement;
 mod transfer;
 
@@ -23,6 +26,15 @@ const OWN_DATABASES: [&str; 5] = ["mysql", "sys", "trine", "information_schema",
 /// The condition for the databases of users.
 fn of_users(column: &str) -> String {
     format!("cast({column} as binary) not in ('{}')", OWN_DATABASES.join("', '"))
+}
+
+/// Whether one of the words is this name. A `*` at the beginning or the end of a word stands for any text.
+fn is_listed(words: &str, name: &str) -> bool {
+    words.split_ascii_whitespace().any(|word| match (word.strip_prefix('*'), word.strip_suffix('*')) {
+        (Some(end), _) => name.ends_with(end),
+        (_, Some(start)) => name.starts_with(start),
+        _ => word == name,
+    })
 }
 
 pub(crate) fn quoted(name: &str) -> String {

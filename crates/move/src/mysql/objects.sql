@@ -1,35 +1,45 @@
 -- The objects of a server, for catalog.rs. USERS(column) stands for the condition for the users' databases,
--- ACCOUNT for an account's name, and COMPARED for the accounts that move. Where a query takes all columns, a
--- later version's are compared too.
+-- ACCOUNT for an account's name, and COMPARED for the accounts that move. REST(table: exceptions) stands for
+-- all other columns, so a later version's are compared too. The exceptions are names, statistics, times,
+-- places in the storage, and what the query has in another form.
 --- database
-select schema_name, default_collation_name from information_schema.schemata where USERS(schema_name)
+select schema_name, REST(information_schema.schemata: schema_name)
+from information_schema.schemata where USERS(schema_name)
+--- read-only database
+/*!80022 select schema_name from information_schema.schemata_extensions
+    where USERS(schema_name) and options <> '' union */ select '' from dual where false
 --- table
-select concat(table_schema, '.', table_name), table_type, engine, table_collation, table_comment
+select concat(table_schema, '.', table_name), create_options definition,
+    REST(information_schema.tables: table_catalog table_schema table_name create_options version row_format
+    table_rows *_length data_free auto_increment *_time checksum)
 from information_schema.tables where USERS(table_schema) and table_type <> 'VIEW'
 --- column
 select concat(table_schema, '.', table_name, '.', column_name), concat(table_schema, '.', table_name) parent,
-    ordinal_position, is_nullable, collation_name, column_comment,
     trim(replace(extra, 'DEFAULT_GENERATED', '')) extra,
     if(data_type rlike '^((tiny|small|medium|big)?int|year)$',
-        concat(data_type, column_type like '%unsigned%', column_type like '%zerofill%'), column_type) type,
+        concat(data_type, if(column_type like '%unsigned%', ' unsigned', ''),
+        if(column_type like '%zerofill%', ' zerofill', '')), column_type) type,
     if(extra like 'DEFAULT_GENERATED%' and column_default not like 'CURRENT_TIMESTAMP%',
         '', column_default) `default`,
     if(extra like 'DEFAULT_GENERATED%' and column_default not like 'CURRENT_TIMESTAMP%',
-        column_default, generation_expression) definition
+        column_default, generation_expression) definition,
+    REST(information_schema.columns: table_* column_name extra *_type *_length *_precision numeric_scale
+    character_set_name column_default generation_expression column_key privileges)
 from information_schema.columns where USERS(table_schema)
 --- index
 select concat(table_schema, '.', table_name, '.', index_name, ', column ', seq_in_index),
-    concat(table_schema, '.', table_name) parent, non_unique, column_name, collation, sub_part, index_type
-    /*!80013 , is_visible, expression definition */ /*M!100600 , ignored */
+    concat(table_schema, '.', table_name) parent /*!80013 , expression definition */,
+    REST(information_schema.statistics: table_* index_schema index_name seq_in_index expression cardinality)
 from information_schema.statistics where USERS(table_schema)
 --- foreign key
 select concat(constraint_schema, '.', table_name, '.', constraint_name),
     replace(update_rule, 'NO ACTION', 'RESTRICT') on_update,
-    replace(delete_rule, 'NO ACTION', 'RESTRICT') on_delete
+    replace(delete_rule, 'NO ACTION', 'RESTRICT') on_delete,
+    REST(information_schema.referential_constraints: constraint_* table_name *_rule unique_constraint_name)
 from information_schema.referential_constraints where USERS(constraint_schema)
 --- reference of
 select concat(table_schema, '.', table_name, '.', column_name, ' in ', constraint_name),
-    referenced_table_schema, referenced_table_name, referenced_column_name
+    REST(information_schema.key_column_usage: constraint_* table_* column_name)
 from information_schema.key_column_usage where USERS(table_schema) and referenced_table_name is not null
 --- check
 select concat(constraint_schema, '.', /*M! table_name, '.', */ constraint_name), check_clause definition
@@ -39,33 +49,42 @@ from information_schema.check_constraints
 where USERS(constraint_schema)
 --- partition
 select concat_ws('.', table_schema, table_name, partition_name, subpartition_name),
-    concat(table_schema, '.', table_name) parent, partition_method, partition_description,
-    partition_expression definition
+    concat(table_schema, '.', table_name) parent,
+    concat_ws(', ', partition_expression, subpartition_expression) definition,
+    REST(information_schema.partitions: table_* *_name *_expression *_length data_free *_time checksum
+    nodegroup)
 from information_schema.partitions where USERS(table_schema) and partition_name is not null
 --- view
-select concat(table_schema, '.', table_name), view_definition definition, check_option, definer, security_type
+select concat(table_schema, '.', table_name), view_definition definition,
+    REST(information_schema.views: table_* view_definition is_updatable)
 from information_schema.views where USERS(table_schema)
 --- routine
 select concat(routine_schema, '.', routine_name, ' (', lower(routine_type), ')'), routine_definition body,
-    data_type, is_deterministic, sql_data_access, security_type, sql_mode, routine_comment, definer
+    dtd_identifier definition,
+    REST(information_schema.routines: specific_name routine_schema routine_name routine_definition
+    dtd_identifier *_length *_precision external_language created last_altered)
 from information_schema.routines where USERS(routine_schema)
 --- parameter
 select concat(specific_schema, '.', specific_name, '.', parameter_name, ' (', lower(routine_type), ')'),
-    ordinal_position, parameter_mode, data_type, numeric_scale
+    dtd_identifier definition,
+    REST(information_schema.parameters: specific_* parameter_name dtd_identifier *_length *_precision)
 from information_schema.parameters where USERS(specific_schema) and ordinal_position > 0
 --- trigger
-select concat(trigger_schema, '.', trigger_name), event_manipulation, event_object_table, action_order,
-    action_timing, trim(trailing ';' from action_statement) body, sql_mode, definer
+select concat(trigger_schema, '.', trigger_name), trim(trailing ';' from action_statement) body,
+    REST(information_schema.triggers: trigger_* action_statement created)
 from information_schema.triggers where USERS(trigger_schema)
 --- event
-select concat(event_schema, '.', event_name), definer, event_definition body, execute_at, interval_value,
-    interval_field, sql_mode, starts, ends, on_completion
+select concat(event_schema, '.', event_name), event_definition body,
+    REST(information_schema.events: event_schema event_name event_definition time_zone status originator
+    created last_*)
 from information_schema.events where USERS(event_schema)
 --- account
-select ACCOUNT, u.* from mysql.user u where COMPARED and user not in ('app', 'PUBLIC')
+select ACCOUNT, u.* /*!80014 , user_attributes secret_attributes */
+from mysql.user u where COMPARED and user not in ('app', 'PUBLIC')
 --- login of
-select ACCOUNT, plugin, authentication_string password, ssl_type, x509_subject, max_user_connections,
-    password_expired, false /*!50706 or account_locked = 'Y' */ /*M!100402 or (select
+select ACCOUNT, authentication_string password, REST(mysql.user: user host *_priv default_role user_attributes
+    authentication_string password password_last_changed account_locked),
+    false /*!50706 or account_locked = 'Y' */ /*M!100402 or (select
     coalesce(json_value(priv, '$.account_locked'), 0) in ('1', 'true') from mysql.global_priv g
     where (g.user, g.host) = (u.user, u.host)) */ `lock`
 from mysql.user u where COMPARED and user <> 'app' and authentication_string not in ('', 'invalid')
@@ -76,15 +95,12 @@ where cast(grantee as binary) in (select cast(concat('''', user, '''@''', host, 
 --- rights of
 select concat(ACCOUNT, ' on ', db, '.*'), d.* from mysql.db d
 where COMPARED and (user, db) not in (('app', 'app'), ('app', 'app\\_%'));
-select concat(ACCOUNT, ' on ', db, '.', table_name), concat(db, '.', table_name) parent, table_priv
+select concat(ACCOUNT, ' on ', db, '.', table_name), table_priv
 from mysql.tables_priv where COMPARED and (user <> 'app' or USERS(db));
-select concat(ACCOUNT, ' on ', db, '.', table_name, '.', column_name), concat(db, '.', table_name) parent,
-    column_priv
+select concat(ACCOUNT, ' on ', db, '.', table_name, '.', column_name), column_priv
 from mysql.columns_priv where COMPARED;
 select concat(ACCOUNT, ' on the ', lower(routine_type), ' ', db, '.', lower(routine_name)), proc_priv
-from mysql.procs_priv where COMPARED and USERS(db) and cast(lower(concat(db, '.', routine_name)) as binary) in
-    (select cast(lower(concat(routine_schema, '.', r.routine_name)) as binary)
-    from information_schema.routines r);
+from mysql.procs_priv where COMPARED and db <> 'trine';
 select concat(ACCOUNT, ' as ', proxied_user) from mysql.proxies_priv where COMPARED and proxied_user <> ''
 --- role
 /*M! select concat(quote(role), ' of ', ACCOUNT), admin_option from mysql.roles_mapping where COMPARED */

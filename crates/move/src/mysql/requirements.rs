@@ -7,57 +7,13 @@ use trine_protocol::{MoveOrders, SiteSource};
 
 use super::events::log_end;
 use super::schema::{Schema, events};
-use super::{accounts, of_users};
+use super::settings::{ZONE, inherited, zone, zone_offsets};
+use super::{accounts, of_users, quoted};
 use crate::error::{MoveResult, answer};
 use crate::plan::MovePlan;
-use crate::server::{Row, Server, Session};
+use crate::server::{Server, Session};
 
-/// The settings that change what a statement does or returns.
-const BEHAVIOUR: &str = "^(activate_all_roles_on_login|auto_increment_(increment|offset)|autocommit|\
-    block_encryption_mode|character_set_(server|collations)|collation_server|cte_max_recursion_depth|\
-    default_week_format|div_precision_increment|explicit_defaults_for_timestamp|group_concat_max_len|\
-    innodb_ft_(enable_stopword|m.._token_size)|innodb_(rollback_on_timeout|strict_mode)|lc_time_names|\
-    lower_case_table_names|mandatory_roles|max_recursive_iterations|max_sp_recursion_depth|ngram_token_size|\
-    show_gipk_.*|\
-    old_mode|partial_revokes|sql_generate_invisible_primary_key|sql_mode|(transaction|tx)_isolation)$";
-pub(super) const ZONE: &str = "default_time_zone";
-/// Two zones count as one if they agree at these times: in January, March, July and October of 2025.
-const TIMES: [i64; 4] = [1_736_899_200, 1_742_428_800, 1_752_537_600, 1_761_782_400];
 const RIGHTS: [&str; 6] = ["SELECT", "SHOW VIEW", "TRIGGER", "EVENT", "PROCESS", "REPLICATION SLAVE"];
-
-/// The query for the name [`ZONE`] with the offsets of the server's zone, in minutes.
-pub(super) fn zone_offsets() -> String {
-    let offset = |time: i64| {
-        format!(
-            "timestampdiff(minute, from_unixtime({time}), convert_tz(from_unixtime({time}), '+00:00', \
-        @@global.time_zone))"
-        )
-    };
-    format!("select '{ZONE}', concat_ws(', ', {})", TIMES.map(offset).join(", "))
-}
-
-/// The names and values.
-pub(super) async fn settings(session: &mut Session) -> MoveResult<Vec<Row>> {
-    let mut rows = session
-        .rows(format!("show global variables where variable_name rlike '{BEHAVIOUR}'; {}", zone_offsets()))
-        .await?;
-    let is_before_utf8mb3 = session.is_mariadb() && session.version < 100_600;
-    for row in &mut rows {
-        let [name, mut value] = row.texts();
-        if name == "old_mode" && is_before_utf8mb3 {
-            value = format!("{value},UTF8_IS_UTF8MB3").trim_start_matches(',').to_owned();
-        }
-        if name == "sql_mode" && !session.is_mariadb() {
-            value =
-                value.split(',').filter(|mode| *mode != "NO_AUTO_CREATE_USER").collect::<Vec<_>>().join(",");
-        }
-        if value == "utf8" || value.starts_with("utf8_") {
-            value = value.replacen("utf8", "utf8mb3", 1);
-        }
-        row.values = vec![Some(name.replace("tx_", "transaction_").into()), Some(value.into())];
-    }
-    Ok(rows)
-}
 
 /// Whether the source gets changes from another server, as far as it shows this. `read_only` stops none.
 pub(super) async fn replicates(source: &mut Session) -> MoveResult<bool> {
@@ -87,7 +43,7 @@ pub(super) async fn replicates(source: &mut Session) -> MoveResult<bool> {
 
 /// The catalogs leave out what a user has no right for, without an error.
 async fn missing_rights(source: &mut Session) -> MoveResult<Vec<String>> {
-    let grants = source.texts("show grants").await?;
+    let (grants, user) = (source.texts("show grants").await?, own_account(source).await?);
     let names = |verb: &str, right: &str, is_place: fn(&str) -> bool| {
         let mut parts = grants.iter().filter_map(|line| line.strip_prefix(verb)?.split_once(" ON "));
         parts.any(|(rights, place)| {
@@ -95,31 +51,45 @@ async fn missing_rights(source: &mut Session) -> MoveResult<Vec<String>> {
         })
     };
     let is_of_users = |place: &str| !place.starts_with("`mysql`.") && !place.starts_with("`sys`.");
-    let needed = RIGHTS.into_iter().chain((!source.is_mariadb()).then_some("LOCK TABLES"));
-    let missing = needed.filter(|right| {
+    let missing = RIGHTS.into_iter().filter(|right| {
         !names("GRANT ", right, |place| place.starts_with("*.* ")) || names("REVOKE ", right, is_of_users)
     });
-    Ok(missing.map(|right| format!("the move's user needs the right {right} on *.*")).collect())
+    Ok(missing
+        .map(|right| format!("the move's user needs the right {right}\ngrant {right} on *.* to {user};"))
+        .collect())
+}
+
+async fn own_account(source: &mut Session) -> MoveResult<String> {
+    let account = source.row("select current_user()").await?.text(0);
+    let (user, host) = account.rsplit_once('@').unwrap_or((&account, "%"));
+    Ok(format!("{}@{}", quoted(user), quoted(host)))
 }
 
 /// What would keep changes from the log, or objects from the move's sight.
 pub(super) async fn obstacles(source: &mut Session) -> MoveResult<Vec<String>> {
     let mut all = missing_rights(source).await?;
-    all.extend(
-        source
-            .texts(format!(
-                "select 'it writes no binary log: set log_bin' from dual where not @@log_bin;
-         select 'binlog_format is not ROW: set it, and let the clients connect again' from dual where \
-         @@global.binlog_format <> 'ROW';
-         select 'binlog_alter_two_phase is on: turn it off' from dual where false \
-         /*M!100801 or @@global.binlog_alter_two_phase */;
-         select concat(table_schema, '.', table_name, if(engine = 'InnoDB', \
-         ' has system versioning: drop it', ' is not in InnoDB: convert it')) from information_schema.tables \
-         where table_type not like '%VIEW' and {} and (engine <> 'InnoDB' or table_type like 'SYSTEM V%')",
-                of_users("table_schema")
-            ))
-            .await?,
+    let of_log = "show global variables where variable_name in ('log_bin', 'binlog_format', \
+        'binlog_alter_two_phase', 'binlog_storage_engine')";
+    for row in source.rows(of_log).await? {
+        all.extend(log_obstacle(&row.text(0), &row.text(1)).map(str::to_owned));
+    }
+    let tables = format!(
+        "select table_schema, table_name, engine = 'InnoDB' from information_schema.tables where table_type \
+         not like '%VIEW' and {} and (engine <> 'InnoDB' or table_type like 'SYSTEM V%')",
+        of_users("table_schema")
     );
+    for row in source.rows(tables).await? {
+        let [database, table] = row.texts();
+        let (what, remedy) = match row.is_true(2) {
+            true => ("has system versioning, and loses its history without it", "drop system versioning"),
+            false => ("is not in InnoDB", "engine = InnoDB"),
+        };
+        all.push(format!(
+            "{database}.{table} {what}\nalter table {}.{} {remedy};",
+            quoted(&database),
+            quoted(&table)
+        ));
+    }
     if !all.is_empty() {
         return Ok(all);
     }
@@ -129,39 +99,32 @@ pub(super) async fn obstacles(source: &mut Session) -> MoveResult<Vec<String>> {
     let logs_all =
         "show global variables where variable_name rlike '^log_(slave|replica)_updates' and value = 'ON'";
     if replicates(source).await? && source.rows(logs_all).await?.is_empty() {
+        let user = own_account(source).await?;
+        let sight = format!("\ngrant slave monitor on *.* to {user};");
         all.push(format!(
-            "it is a replica, and does not log what it replicates: follow its primary. {NO_REPLICA}"
+            "it is a replica, and does not log what it replicates: follow its primary, or run this if it no \
+             longer is one\nreset {} all;{}",
+            if source.is_mariadb() || source.version < 80_022 { "slave" } else { "replica" },
+            if source.is_mariadb() { sight.as_str() } else { "" }
         ));
     }
     Ok(all)
 }
 
-pub(super) const NO_REPLICA: &str = "If it no longer is one, run `reset replica all` there, and on MariaDB \
-    grant slave monitor to the move's user";
-
-/// The setting that gives the nodes the source's time zone. A zone with a name is set after its tables.
-async fn zone(source: &mut Session) -> MoveResult<Result<Option<String>, String>> {
-    let name = source.row("select @@global.time_zone").await?.text(0);
-    let offsets: Vec<i32> = source
-        .row(zone_offsets())
-        .await?
-        .text(1)
-        .split(", ")
-        .filter_map(|minutes| minutes.parse().ok())
-        .collect();
-    Ok(match offsets.first() {
-        _ if name != "SYSTEM" && name != "UTC" && !name.starts_with(['+', '-']) => Ok(None),
-        _ if name == "SYSTEM" && offsets == [0; TIMES.len()] => Ok(None),
-        Some(first) if offsets.iter().all(|other| other == first) => Ok(Some(format!(
-            "{}{:02}:{:02}",
-            if *first < 0 { '-' } else { '+' },
-            first.abs() / 60,
-            first.abs() % 60
-        ))),
-        _ => Err("it has the time zone of its machine, whose offset changes in the year: load the zones' \
-            tables there and set the global time_zone to its name, or give all machines that zone and set \
-            engine.parameters.default_time_zone=SYSTEM"
-            .to_owned()),
+fn log_obstacle(setting: &str, value: &str) -> Option<&'static str> {
+    Some(match (setting, value) {
+        ("log_bin", "OFF") => "it writes no binary log: set log_bin, and restart it",
+        ("binlog_format", _) if value != "ROW" => {
+            "binlog_format is not ROW: set it, also in my.cnf, and let the clients connect again\n\
+             set global binlog_format = 'ROW';"
+        }
+        ("binlog_alter_two_phase", "ON") => {
+            "binlog_alter_two_phase is on\nset global binlog_alter_two_phase = off;"
+        }
+        ("binlog_storage_engine", _) if !value.is_empty() => {
+            "its binary log is in InnoDB, and has no positions: remove binlog_storage_engine, and restart it"
+        }
+        _ => return None,
     })
 }
 
@@ -192,22 +155,13 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
     if !plan.obstacles.is_empty() {
         return Ok(plan);
     }
-    plan.settings = settings(&mut source).await?.iter().map(|row| (row.text(0), row.text(1))).collect();
-    plan.settings.retain(|name, value| name != ZONE && (!value.is_empty() || name.ends_with("_mode")));
-    // Newer nodes must create tables as the source does.
-    match (dialect, own) {
-        (Dialect::MariaDb, Some(1102..)) => {
-            plan.settings.entry("character_set_collations".to_owned()).or_default();
-        }
-        (Dialect::MySql, Some(804..)) => {
-            drop(plan.settings.insert("restrict_fk_on_non_standard_key".to_owned(), "OFF".to_owned()))
-        }
-        _ => {}
-    }
+    let (_, program) = installed_server(dialect, server.bin_dir.as_deref())?;
+    plan.settings = inherited(&mut source, &program).await?;
     if orders.own_settings.iter().any(|name| name == "character_set_server" || name == "collation_server") {
         plan.settings.retain(|name, _| !name.ends_with("_server"));
     }
-    match zone(&mut source).await? {
+    let name = source.row("select @@global.time_zone").await?.text(0);
+    match zone(&name, &source.row(zone_offsets()).await?.text(1)) {
         _ if orders.own_settings.iter().any(|name| name == ZONE) => {}
         Ok(zone) => plan.settings.extend(zone.map(|zone| (ZONE.to_owned(), zone))),
         Err(why) => plan.obstacles.push(why),
@@ -222,19 +176,38 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
     ))
         .await?;
     plan.settings.extend(further.iter().map(|row| (row.text(0), row.text(1))));
-    let retention = "select 'RDS removes its binary log at once: call mysql.rds_set_configuration(''binlog \
-        retention hours'', 168)' from mysql.rds_configuration where name = 'binlog retention hours' and \
-        value is null";
-    plan.obstacles.extend(answer(source.texts(retention).await)?.unwrap_or_default());
+    // Only these providers have the table, or the user.
+    for retention in [
+        "select 'RDS removes its binary log at once\\ncall mysql.rds_set_configuration(''binlog retention \
+         hours'', 168);' from mysql.rds_configuration where name = 'binlog retention hours' and \
+         value is null",
+        "select distinct 'Azure removes its binary log at once: set the server parameter \
+         binlog_expire_logs_seconds to 604800' from mysql.user where user = 'azure_superuser' and \
+         @@binlog_expire_logs_seconds = 0",
+    ] {
+        plan.obstacles.extend(answer(source.texts(retention).await)?.unwrap_or_default());
+    }
+    let user = own_account(&mut source).await?;
     let tried = async {
         Schema::read(&mut source).await?;
         events(&mut source).await?;
         accounts::read(&mut source).await
     };
     plan.obstacles.extend(
-        answer(tried.await)?
-            .err()
-            .map(|why| format!("{why}. Grant execute on *.* to the move's user, or mend the object")),
+        answer(tried.await)?.err().map(|why| {
+            format!("{why}: mend the object, or give this right\ngrant execute on *.* to {user};")
+        }),
     );
     Ok(plan)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_in_innodb_is_refused() {
+        assert!(log_obstacle("binlog_storage_engine", "innodb").is_some());
+        assert_eq!(log_obstacle("binlog_storage_engine", ""), None);
+    }
 }

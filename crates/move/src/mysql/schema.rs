@@ -86,10 +86,21 @@ async fn creation(source: &mut Session, object: &Row) -> MoveResult<(String, Ste
             None => {}
         }
     }
-    Ok((
-        name,
-        vec![format!("use {}; {settings}", prefix.as_deref().unwrap_or("mysql")).into(), text.to_vec()],
-    ))
+    let mut step: Step =
+        vec![format!("use {}; {settings}", prefix.as_deref().unwrap_or("mysql")).into(), text.to_vec()];
+    // The variables of code keep the collation that its database had when the code was written.
+    if let Some(then) = shown.named("database collation").map(String::from_utf8_lossy) {
+        let now = format!(
+            "select default_collation_name from information_schema.schemata where schema_name = {}",
+            literal(&database)
+        );
+        let now = source.row(now).await?.text(0);
+        if now != then {
+            step.insert(1, format!("alter database collate {}", quoted(&then)).into());
+            step.push(format!("alter database collate {}", quoted(&now)).into());
+        }
+    }
+    Ok((name, step))
 }
 
 /// The scheduled events, all disabled, and the statements that enable those that run on the source.
@@ -102,7 +113,7 @@ pub(super) async fn events(source: &mut Session) -> MoveResult<(Vec<Definition>,
     let (mut all, mut opening) = (Vec::new(), Vec::new());
     for row in source.rows(list).await? {
         let (name, mut step) = creation(source, &row).await?;
-        if let Some(text) = step.last_mut() {
+        if let Some(text) = step.iter_mut().find(|text| text.starts_with(b"CREATE")) {
             let end = ["COMMENT", "DO"].iter().filter_map(|word| find(text, &[word])).min();
             let status = find(text, &["PRESERVE"]).zip(end).filter(|(start, end)| start < end);
             let (start, end) =

@@ -6,6 +6,7 @@ use std::io::Read as _;
 
 use trine_endpoint::{has_volatile_default, mysql_words};
 
+use super::accounts::find;
 use super::{OWN_DATABASES, literal, unquoted};
 
 const NO_BACKSLASH_ESCAPES: u64 = 1 << 20;
@@ -29,6 +30,8 @@ pub(super) enum Purpose {
 pub(super) struct Statement {
     pub(super) text: Vec<u8>,
     pub(super) database: String,
+    /// The source's id of the connection that has run it.
+    pub(super) connection: u64,
     /// Each `NAME = VALUE`.
     pub(super) settings: Vec<String>,
     sql_mode: u64,
@@ -61,6 +64,7 @@ impl Statement {
             String::from_utf8_lossy(rest.split_off(..usize::try_from(name_length).ok()?)?).into_owned();
         let usual = ["time_zone = default", "auto_increment_increment = 1", "auto_increment_offset = 1"];
         let mut this = Self { database, settings: usual.map(String::from).into(), ..Self::default() };
+        this.connection = number(&mut data.get(..4)?, 4)?;
         this.settings
             .push(format!("timestamp = {time} /*!80030 , sql_generate_invisible_primary_key = 0 */"));
         // Like a replica, it ends at the first variable that it does not know.
@@ -155,6 +159,18 @@ impl Statement {
         has_volatile_default(&self.text, self.sql_mode & NO_BACKSLASH_ESCAPES == 0)
     }
 
+    /// The text that commits by itself. MySQL logs `CREATE TABLE … SELECT` with `START TRANSACTION` among
+    /// the table's options, and its rows follow.
+    pub(super) fn standalone(&self) -> Vec<u8> {
+        let mut text = self.text.clone();
+        if text.starts_with(b"CREATE TABLE")
+            && let Some(at) = find(&text, &["START", "TRANSACTION"])
+        {
+            text.drain(at..at + "START TRANSACTION".len());
+        }
+        text
+    }
+
     /// The words that may name a table.
     pub(super) fn names(&self) -> BTreeSet<String> {
         self.tokens().iter().map(|token| unquoted(token)).collect()
@@ -241,6 +257,16 @@ mod tests {
         }
         for text in ["update user set a = f()", "create table t select f()", "SELECT `d`.`f`()"] {
             assert!(matches!(of(text), Unsupported(_)), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_table_from_a_query_is_committed_whatever_its_options() {
+        let table = "CREATE TABLE `t` (`a` int COMMENT ' START TRANSACTION') ENGINE=InnoDB";
+        for options in ["", " DEFAULT CHARSET=latin1"] {
+            let text = format!("{table} START TRANSACTION{options}").into();
+            let alone = Statement { text, ..Statement::default() }.standalone();
+            assert_eq!(String::from_utf8(alone).unwrap(), format!("{table} {options}"));
         }
     }
 
