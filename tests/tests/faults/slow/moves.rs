@@ -1,7 +1,10 @@
 //! A running server moves into a cluster, under a ledger. It runs on the clients' machine.
 
 mod generated;
+mod mysql_differences;
+mod postgres_differences;
 mod refusals;
+mod same_answers;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -253,7 +256,7 @@ fn plain_mysql(
     // RDS gives no more than this.
     root.rows(&format!(
         "create database app; create user shop identified by 'well-known', mover identified by '{SECRET}'; \
-         grant all on app.* to shop; grant select, show view, trigger, event, lock tables, process, \
+         grant all on app.* to shop; grant select, show view, trigger, event, process, \
          replication slave, replication client on *.* to mover"
     ))?;
     Ok(root)

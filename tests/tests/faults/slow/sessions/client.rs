@@ -88,19 +88,23 @@ impl Session {
 
     /// The user must have the password of `app`.
     pub(crate) fn open_as(cluster: &Cluster, user: &str, node: &str, port: u16) -> Result<Self> {
-        let (node, is_postgres) = (cluster.node(node), is_postgres(cluster));
-        let login =
-            format!("{user}:{}@{}:{port}/app", SecretsFile::read(&node.dir)?.app_password, node.address);
+        let (node, scheme) = (cluster.node(node), if is_postgres(cluster) { "postgresql" } else { "mysql" });
+        let password = SecretsFile::read(&node.dir)?.app_password;
+        let uri = format!("{scheme}://{user}:{password}@{}:{port}/app", node.address);
+        Ok(Self { port, ..Self::at(cluster, uri)? })
+    }
+
+    /// A session of any server that the cluster's clients reach.
+    pub(crate) fn at(cluster: &Cluster, uri: String) -> Result<Self> {
         cluster.client_namespace().enter(move || {
             let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
             let unasked = Arc::new(Received::default());
-            let connection = if is_postgres {
-                let uri = format!("postgresql://{login}");
-                Connection::Postgres(runtime.block_on(connect_postgres(&uri, Arc::clone(&unasked)))?.into())
+            let connection = if mariadb::is_mariadb(&uri) {
+                Connection::Mysql(runtime.block_on(mariadb::connect(&uri, LONG))?)
             } else {
-                Connection::Mysql(runtime.block_on(mariadb::connect(&format!("mysql://{login}"), LONG))?)
+                Connection::Postgres(runtime.block_on(connect_postgres(&uri, Arc::clone(&unasked)))?.into())
             };
-            Ok(Self { connection, runtime, port, prepared: None, unasked })
+            Ok(Self { connection, runtime, port: WRITER, prepared: None, unasked })
         })
     }
 
@@ -123,20 +127,22 @@ impl Session {
 
     /// Returns the first column of the result, with a line for each row.
     pub(crate) fn run(&mut self, sql: &str) -> Result<String> {
+        let column: Vec<_> = self.rows(sql)?.into_iter().filter_map(|row| row.into_iter().next()?).collect();
+        Ok(column.join("\n"))
+    }
+
+    pub(crate) fn rows(&mut self, sql: &str) -> Result<Vec<Vec<Option<String>>>> {
         let connection = &mut self.connection;
-        let column = async move {
-            let column: Vec<String> = match connection {
+        let rows = async move {
+            match connection {
                 Connection::Postgres(client) => {
-                    client.simple_query(sql).await?.into_iter().filter_map(first_field).collect()
+                    Ok(client.simple_query(sql).await?.into_iter().filter_map(fields).collect())
                 }
-                Connection::Mysql(conn) => {
-                    mariadb::text_rows(conn, sql).await?.iter().filter_map(|row| row[0].clone()).collect()
-                }
-            };
-            anyhow::Ok(column.join("\n"))
+                Connection::Mysql(conn) => mariadb::text_rows(conn, sql).await,
+            }
         };
-        let answer = self.runtime.block_on(async { timeout(LONG, column).await });
-        answer.map_err(anyhow::Error::from).and_then(|column| column).with_context(|| {
+        let answer = self.runtime.block_on(async { timeout(LONG, rows).await });
+        answer.map_err(anyhow::Error::from).and_then(|rows| rows).with_context(|| {
             format!("{sql}{}", self.unasked.error().map(|error| format!(" ({error})")).unwrap_or_default())
         })
     }
@@ -171,7 +177,9 @@ impl Session {
             match connection {
                 Connection::Postgres(client) => {
                     for answer in join_all(requests.iter().map(|sql| client.simple_query(sql))).await {
-                        values.extend(answer?.into_iter().filter_map(first_field));
+                        values.extend(
+                            answer?.into_iter().filter_map(|message| fields(message)?.into_iter().next()?),
+                        );
                     }
                 }
                 Connection::Mysql(conn) => {
@@ -254,9 +262,9 @@ pub(crate) fn sleep_and_cancel_texts(cluster: &Cluster) -> (&'static str, &'stat
     }
 }
 
-fn first_field(message: SimpleQueryMessage) -> Option<String> {
+fn fields(message: SimpleQueryMessage) -> Option<Vec<Option<String>>> {
     match message {
-        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
+        SimpleQueryMessage::Row(row) => Some((0..row.len()).map(|i| row.get(i).map(str::to_owned)).collect()),
         _ => None,
     }
 }
