@@ -10,7 +10,7 @@ pub const DATABASES: &str = "select datname::text from pg_database where datallo
 /// Views and rules reach a foreign table with the user mapping of their owner.
 macro_rules! superuser_code {
     () => {
-        "select format('alter role %I superuser; -- for %s', rolname, what), what, quote_ident(rolname) from \
+        "select format(E'%s\\nalter role %I superuser;', what, rolname), what, quote_ident(rolname) from \
          (select tableoid, oid, proowner from pg_proc where prosecdef and oid >= 16384 union select \
          c.tableoid, c.oid, relowner from pg_class c join pg_rewrite w on ev_class = c.oid join pg_depend on \
          (classid, objid, refclassid) = (w.tableoid, w.oid, c.tableoid) join pg_foreign_table on ftrelid = \

@@ -36,7 +36,7 @@ pub(crate) struct Memo {
     pub(crate) replaced: BTreeMap<String, [String; 2]>,
     /// In PostgreSQL: the logins that the source has allowed. Taking one away there is a part of the switch.
     pub(crate) logins: BTreeSet<String>,
-    /// In PostgreSQL: whether each database was read-only when the move first saw it.
+    /// In PostgreSQL: whether each database has been read-only since the move first saw it.
     pub(crate) was_read_only: BTreeMap<String, bool>,
     /// In PostgreSQL: the errors of the restore of each database's schema.
     pub(crate) restore_errors: BTreeMap<String, BTreeSet<String>>,

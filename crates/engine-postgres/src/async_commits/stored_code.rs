@@ -11,7 +11,7 @@ use tokio_postgres::error::SqlState;
 use trine_engine_core::EngineError;
 
 use super::commits::lock;
-use super::words::{BINDS_NAME, COUNTS, LOWERS, Names, RISKS, SEQUENCE, Search, hash};
+use super::words::{BINDS_NAME, COUNTS, DECODES, LOWERS, Names, RISKS, SEQUENCE, Search, hash};
 use crate::Postgres;
 
 /// A client's own definitions are read at once. This is for what has come past the endpoints.
@@ -58,7 +58,7 @@ pub(super) struct StoredCode {
 
 /// What holds while nothing is known.
 pub(super) fn unknown() -> Arc<Names> {
-    Arc::new(Names { always: LOWERS | COUNTS, ..Names::default() })
+    Arc::new(Names { always: LOWERS | COUNTS | DECODES, ..Names::default() })
 }
 
 impl StoredCode {

@@ -139,7 +139,8 @@ impl Postgres {
         let spaces = self.prepare_tablespaces(&binaries, upstream, APPLICATION_NAME).await?;
         // After a major upgrade, the configured programs may be too old for the primary.
         let binaries = match spaces.major.filter(|major| *major != binaries.major) {
-            Some(major) => crate::PgBinaries::find(self.config.bin_dir.as_deref(), Some(major))?,
+            Some(major) => crate::PgBinaries::find(self.config.bin_dir.as_deref(), Some(major))?
+                .known(self.config.allow_unknown_version)?,
             None => binaries,
         };
         let mut args = [

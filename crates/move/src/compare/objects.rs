@@ -109,7 +109,9 @@ impl Catalog {
 
 fn unequal(kind: &str, a: &Row, b: &Row, spellings: &BTreeSet<u64>) -> Option<String> {
     if kind == "setting" {
-        return Some(format!(" is '{}' on the source, and '{}' here", a.text(1), b.text(1)));
+        // Those of applications have a dot in their names, and may be secrets.
+        let values = format!(" is '{}' on the source, and '{}' here", a.text(1), b.text(1));
+        return Some(if a.text(0).contains('.') { " has another value".to_owned() } else { values });
     }
     let difference = |name: &String| {
         let (ours, theirs) = (a.named(name), b.named(name));

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use trine_endpoint::mysql_tokens;
 
 use super::accounts::{HAS_PASSWORD, OWN_USERS};
-use super::literal;
 use super::requirements::replicates;
+use super::{literal, of_users};
 use crate::error::{MoveResult, answer};
 use crate::server::{Row, Session};
 use crate::state::Move;
@@ -107,19 +107,31 @@ impl Fence {
             ));
         }
         let with_roles = superusers_with_roles(source).await?;
+        // `read_only` looks at the definer of a routine, so each caller may write like a superuser.
+        let routines = format!(
+            "select name from (select concat(routine_schema, '.', routine_name) name, \
+             substring_index(definer, '@', 1) user from information_schema.routines where security_type = \
+             'DEFINER' and {}) r where {IS_SUPERUSER} or {with_roles} limit 1",
+            of_users("routine_schema")
+        );
+        let (with_roles, how) = match source.texts(routines).await?.first() {
+            Some(name) => ("true".to_owned(), format!(" in routines of a superuser, such as {name}")),
+            None => (with_roles, String::new()),
+        };
         let writers = format!(
             "select concat('connection ', trx_mysql_thread_id, ' has an open transaction with changes') from \
              information_schema.innodb_trx where trx_rows_modified > 0;
-             select concat(user, ' has a session, and read_only does not stop this user') {sessions} and \
+             select concat(user, ' has a session, and read_only does not stop this user', {}) {sessions} and \
              command not like 'Binlog%' and ({IS_APPLICATION} or user not in ('root', {OWN_NAME})) \
-             and not {STOPS_SUPERUSERS} and ({IS_SUPERUSER} or {with_roles})"
+             and not {STOPS_SUPERUSERS} and ({IS_SUPERUSER} or {with_roles})",
+            literal(&how)
         );
         if let Some(first) = source.texts(writers).await?.into_iter().next() {
             return Ok(Some(first));
         }
         let Some(user) = self.idle_writer(source, &with_roles).await? else { return Ok(None) };
         Ok((!may_close(source).await?)
-            .then(|| format!("read_only does not stop {user}: set the global {} there", switch(source))))
+            .then(|| format!("read_only does not stop {user}{how}: set the global {} there", switch(source))))
     }
 
     /// A superuser who could connect and write, and whom an application uses: it was seen, or there is no

@@ -140,6 +140,7 @@ fn beyond_defaults(mut settings: Settings, help: &str) -> Settings {
         let is_needed = |default: &&str| name.ends_with("_server") || !is_default(default);
         defaults.get(name).is_some_and(is_needed)
             && !is_listed(ONLY_COMPARED, name)
+            && name != ZONE
             && !value.contains(|sign: char| sign.is_control() || "'\"#\\".contains(sign))
     });
     settings
@@ -162,9 +163,10 @@ mod tests {
     #[test]
     fn the_nodes_get_only_what_they_know_and_lack() {
         let help = "  --removed  A text\n\n------ ---\nautocommit    TRUE\nof-tomorrow   TRUE\n\
-            max-statement-time 0\ninit-connect \nold-mode  A\nquoted  a\ncharacter-set-server latin1\n";
+            max-statement-time 0\ninit-connect \nold-mode  A\nquoted  a\ndefault-time-zone \n\
+            character-set-server latin1\n";
         let all = "autocommit=ON of_tomorrow=OFF max_statement_time=0.000000 init_connect=x old_mode= \
-            quoted='b' character_set_server=latin1 removed=1";
+            quoted='b' character_set_server=latin1 removed=1 default_time_zone=0";
         let all = all.split(' ').filter_map(|pair| pair.split_once('='));
         let kept = beyond_defaults(all.map(|(name, value)| (name.into(), value.into())).collect(), help);
         assert_eq!(kept.keys().collect::<Vec<_>>(), ["character_set_server", "of_tomorrow", "old_mode"]);

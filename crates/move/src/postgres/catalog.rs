@@ -211,7 +211,7 @@ async fn shared(session: &mut Session, demoted: &[String], moved: &[String]) -> 
         ("the effect of", roles::logins(moved)),
         (
             "setting of all roles",
-            "select unnest(setconfig) from pg_db_role_setting where \
+            "select split_part(c, '=', 1), c as options from pg_db_role_setting, unnest(setconfig) c where \
             (setdatabase, setrole) = (0, 0)"
                 .to_owned(),
         ),

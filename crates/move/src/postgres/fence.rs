@@ -39,8 +39,8 @@ pub(super) fn read_only(databases: &[String]) -> String {
     )
 }
 
-/// Remembers which databases are read-only at first sight, and returns those that still are. Later, the same
-/// setting is a step of the switch.
+/// Remembers which databases are read-only at first sight, and returns those that still are. If a database was
+/// open, or its copy is older than this record, the same setting is a step of the switch.
 pub(super) async fn archives(
     work: &Move,
     (source, target): (&mut Session, &mut Session),
@@ -49,7 +49,8 @@ pub(super) async fn archives(
     let mut closed = source.texts(format!("select datname {}", read_only(databases))).await?;
     work.remember(target, |memo| {
         for name in databases {
-            memo.was_read_only.entry(name.clone()).or_insert(closed.contains(name));
+            let is_new = !memo.schemas.contains_key(name);
+            *memo.was_read_only.entry(name.clone()).or_insert(is_new) &= closed.contains(name);
         }
     })
     .await?;

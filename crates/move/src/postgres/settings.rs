@@ -45,6 +45,9 @@ const MISFILED: [&str; 2] = ["max_prepared_transactions", "track_commit_timestam
 /// Matches the libraries that only watch or are a provider's, and their settings.
 const OTHER_LIBRARIES: &str = "'^(auto_explain|pg_stat|pg_qs|pg_wait|pgms_|pgaudit|pg_prewarm|pg_cron|\
     cron[.]|repmgr|trine|aws|rds|apg|aurora|google|cloudsql|alloydb|azure|pgaadauth)'";
+/// Whether a row of `pg_db_role_setting` applies to this session.
+const IS_FOR_SESSION: &str = "setrole in (0, (select oid from pg_roles where rolname = session_user)) and \
+    setdatabase in (0, (select oid from pg_database where datname = current_database()))";
 const LOCKS: &str = "max_locks_per_transaction";
 
 /// The server's own settings that count. The nodes' program lists them, because a source may have some that
@@ -83,8 +86,7 @@ async fn values(server: &Server, names: &[String]) -> MoveResult<Vec<Row>> {
     let query = format!(
         "set search_path = ''; set statement_timeout = 0; select n, case when source = 'client' or exists \
          (select from pg_db_role_setting, unnest(setconfig) c where lower(split_part(c, '=', 1)) = n and \
-         setrole in (0, (select oid from pg_roles where rolname = session_user)) and setdatabase in (0, \
-         (select oid from pg_database where datname = current_database()))) then null when n ~ '[.]' then \
+         {IS_FOR_SESSION}) then null when n ~ '[.]' then \
          coalesce(current_setting(n, true), '') when n ~ '_libraries$' then array_to_string(array(select \
          l collate \"C\" from regexp_split_to_table(replace(reset_val, '$libdir/', ''), '[, \"]+') l where \
          l <> '' and l !~ {OTHER_LIBRARIES} order by 1), ',') else reset_val end from unnest({}) n left \
@@ -169,6 +171,14 @@ pub(super) async fn add(
         libraries are not compared', session_user) where not (has_table_privilege('pg_file_settings', \
         'select') and exists (select from pg_settings where name = 'shared_preload_libraries'))";
     source.notes.extend(there.texts(blind).await?);
+    let hidden = format!(
+        "select distinct format('a value for %I or its database hides the setting %s: reset it, or let this \
+         role read pg_file_settings', session_user, n) from pg_db_role_setting, unnest(setconfig) c, \
+         lower(split_part(c, '=', 1)) n where {IS_FOR_SESSION} and n = any ({}) and n <> \
+         'default_transaction_read_only' and not has_table_privilege('pg_file_settings', 'select')",
+        array(&names)
+    );
+    source.obstacles.extend(there.texts(hidden).await?);
     source.add("", "setting", Ok(left));
     copy.add("", "setting", Ok(right));
     Ok(())

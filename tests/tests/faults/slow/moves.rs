@@ -346,6 +346,10 @@ fn a_postgresql_moves_into_a_newer_one_without_a_superuser() -> Result<()> {
         value(cluster, &admin, SHOW_RULES)?;
         ensure!(cluster.follow(&options, &[&source])?.contains("by subscriptions"));
         follows(cluster, &writer)?;
+        value(cluster, &admin, "alter role mover set timezone = 'Asia/Tokyo'")?;
+        says(cluster, &["verify"], 1, "hides the setting timezone")?;
+        value(cluster, &admin, "alter role mover reset timezone")?;
+        says(cluster, &["verify"], 0, "equal to the source")?;
         value(cluster, &shop, "insert into items (what) values ('c')")?;
         value(cluster, &admin, "alter role shop nologin")?;
         value(

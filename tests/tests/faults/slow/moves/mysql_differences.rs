@@ -35,7 +35,11 @@ fn a_mariadb_names_what_stays_behind_and_who_writes_through_a_role() -> Result<(
         let session = NodeSession::open(&folder.join("socket"), "shop", Some("well-known".to_owned()))?;
         session.rows("set role team")?;
         root.rows("set global read_only = on")?;
-        says(cluster, &["promote", "--wait", "0s"], 3, "shop has a session")
+        says(cluster, &["promote", "--wait", "0s"], 3, "shop has a session")?;
+        root.rows("revoke team from shop; create procedure app.adds() insert into app.t values (1)")?;
+        says(cluster, &["promote", "--wait", "0s"], 3, "in routines of a superuser, such as app.adds")?;
+        drop(session);
+        says(cluster, &["promote", "--wait", "0s"], 3, "set the global tx_read_only there")
     })
 }
 

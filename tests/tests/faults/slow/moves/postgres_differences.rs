@@ -48,7 +48,7 @@ fn what_would_behave_differently_is_a_difference() -> Result<()> {
         fs::write(&file, fs::read_to_string(&file)? + &format!("app.key = '{SECRET}'\napp.rate = 0.5\n"))?;
         root("app", "select pg_reload_conf()")?;
         root("app", "create table logs (i int primary key); alter table logs replica identity nothing")?;
-        let examined = cluster.command().args(["examine", &admin]).output()?;
+        let examined = cluster.command().args(["examine", "--logical", &admin]).output()?;
         let said = String::from_utf8_lossy(&examined.stdout);
         let mend = "alter table public.logs replica identity default;";
         ensure!(said.contains(mend) && said.contains("alter role postgres superuser;"), "{said}");
@@ -56,9 +56,14 @@ fn what_would_behave_differently_is_a_difference() -> Result<()> {
         cluster.follow(&options, &[&admin])?;
         says(cluster, &["verify"], 1, "app.public.docs.stored has lexemes of the old version")?;
         root("app", "revoke connect on database app from public")?;
+        root("app", &format!("alter role all set app.token = '{SECRET}'"))?;
         let verify = || anyhow::Ok(String::from_utf8_lossy(&cluster.trine(&["verify"])?.stdout).into_owned());
         let said = verify()?;
-        let others = ["the setting app.key has another value", "app to public is only in the cluster"];
+        let others = [
+            "the setting app.key has another value",
+            "app to public is only in the cluster",
+            "app.token is missing",
+        ];
         let unnamed: Vec<_> =
             CASES.iter().map(|case| case.2).chain(others).filter(|words| !said.contains(*words)).collect();
         ensure!(unnamed.is_empty() && !said.contains(SECRET), "{unnamed:?} in {said}");

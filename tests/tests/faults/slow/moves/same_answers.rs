@@ -104,7 +104,9 @@ fn mysql_into(database: TestDatabase, programs: &str) -> Result<()> {
         set_up.iter().try_for_each(|statement| root.rows(statement).map(drop))?;
         let old = format!("mysql://USER:well-known@{HOST}:3306/DATABASE?ssl-mode=required");
         compare(cluster, (&options, &mysql_source(cluster), &old), &workload, || {
-            root.rows("set global read_only = on").map(drop)
+            // A function of the workload is a superuser's.
+            let switch = if database == TestDatabase::Mysql { "super_read_only" } else { "tx_read_only" };
+            root.rows(&format!("set global read_only = on, {switch} = on")).map(drop)
         })
     })
 }
