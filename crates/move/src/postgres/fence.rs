@@ -39,8 +39,8 @@ pub(super) fn read_only(databases: &[String]) -> String {
     )
 }
 
-/// Remembers which databases are read-only at first sight, and returns those that still are. If a database was
-/// open, or its copy is older than this record, the same setting is a step of the switch.
+/// The databases that have been read-only since before their first copy. In the others, the same setting is a
+/// step of the switch.
 pub(super) async fn archives(
     work: &Move,
     (source, target): (&mut Session, &mut Session),
