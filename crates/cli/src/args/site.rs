@@ -36,7 +36,7 @@ pub(crate) struct PromoteArgs {
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) write_alone: bool,
     /// Do not ask for a confirmation
-    #[arg(long, short, requires = "accept_data_loss")]
+    #[arg(long, short)]
     pub(crate) yes: bool,
 }
 

@@ -15,7 +15,7 @@ use super::events::{BinlogPosition, LogFile, log_end};
 use super::fence::{self, Fence, STOPS_SUPERUSERS};
 use super::requirements::{obstacles, replicates};
 use super::settings::{ZONE, zone_offsets};
-use super::{catalogs, of_users, schema};
+use super::{catalogs, counters, of_users, schema};
 use crate::compare::Comparison;
 use crate::definitions::{Definition, synchronize};
 use crate::error::{MoveInError, MoveResult, answer};
@@ -188,7 +188,9 @@ async fn copy(
     server: String,
     copies: u64,
 ) -> MoveResult<Applied> {
-    obstacles(source).await?.into_iter().next().map_or(Ok(()), |first| Err(MoveInError::failed(first)))?;
+    if let Some(first) = obstacles(source).await?.first() {
+        return Err(MoveInError::failed(first.replacen('\n', ": ", 1)));
+    }
     work.void_comparison();
     work.report(|report| report.is_ready = false);
     work.has_burdened.set(true);
@@ -244,11 +246,15 @@ impl Way for Binlog {
             // Only a new session has a right that was just granted.
             fence::close(work, &mut work.source.open(None).await?, target).await?;
         }
-        let (compared, ()) = tokio::join!(comparison.finish(work), sleep(TRANSACTION_LIST_AGE));
+        let counters = async { counters::read(&mut work.source.open(None).await?).await };
+        let (compared, counters, ()) =
+            tokio::join!(comparison.finish(work), counters, sleep(TRANSACTION_LIST_AGE));
         refusal(self.catch_up(work).await?)?;
         refusal(self.changes.data.then(|| "the source has committed during the promotion".to_owned()))?;
         self.sessions = None;
-        compared.map(|()| Position::default())
+        compared?;
+        counters::raise(&mut work.target()?.open(None).await?, &counters?).await?;
+        Ok(Position::default())
     }
 
     async fn clean_up(&self, work: &Move) -> MoveResult {

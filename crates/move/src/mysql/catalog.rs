@@ -195,7 +195,8 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<(Catalog, Catalog)> {
         of_users("table_schema")
     );
     source.notes.extend(there.texts(marked).await?);
-    source.obstacles = requirements::obstacles(&mut there).await?;
+    source.obstacles =
+        requirements::obstacles(&mut there).await?.iter().map(|why| why.replacen('\n', ": ", 1)).collect();
     // What follows differs in each move, between the versions, or by a person's choice.
     let known: BTreeSet<String> =
         there.texts("show privileges").await?.iter().map(|name| name.to_uppercase()).collect();

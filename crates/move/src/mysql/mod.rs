@@ -5,6 +5,7 @@ mod applier;
 mod binlog;
 mod catalog;
 mod copy;
+mod counters;
 mod defaults;
 mod events;
 mod fence;

@@ -16,11 +16,10 @@ pub(super) const ZONE: &str = "default_time_zone";
 /// Two zones count as one if they agree at these times: in January, March, July and October of 2025.
 const TIMES: [i64; 4] = [1_736_899_200, 1_742_428_800, 1_752_537_600, 1_761_782_400];
 /// The value with which a newer server behaves like one that lacks the setting.
-const FORMERLY: [(&str, &str); 6] = [
+const FORMERLY: [(&str, &str); 5] = [
     ("activate_mandatory_roles", "OFF"),
     ("character_set_collations", ""),
     ("explain_json_format_version", "1"),
-    ("innodb_native_foreign_keys", "ON"),
     ("innodb_snapshot_isolation", "OFF"),
     ("restrict_fk_on_non_standard_key", "OFF"),
 ];

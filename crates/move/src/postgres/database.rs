@@ -34,7 +34,7 @@ impl Database {
         let (began, server) = (Instant::now(), work.target()?);
         let mut source = work.source.open(Some(name)).await?;
         if let Some(first) = obstacles(&mut source).await?.into_iter().next() {
-            return Err(MoveInError::failed(first));
+            return Err(MoveInError::failed(first.replacen('\n', ": ", 1)));
         }
         let lacking = if is_subscribed { self.lacking_schema(work, name, &mut source).await? } else { None };
         let rest = SCHEMA_INTERVAL.max(REST * began.elapsed());

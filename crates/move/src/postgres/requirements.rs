@@ -46,12 +46,16 @@ const BEFORE_19: &str = "select 'PostgreSQL 19 has no standard_conforming_string
     select format('PostgreSQL 19 allows no line break in a name: rename %I', n) from (select rolname from \
     pg_roles union select datname from pg_database) x (n) where n ~ '[\\r\\n]'";
 
-const OF_DATABASE: &str = ", found (id, why, fix) as (select oid, case identity \
+const OF_DATABASE: &str = ", incomparable as (select attrelid from pg_attribute join pg_type t on t.oid = \
+    atttypid where typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$'), \
+    found (id, why, fix) as (select oid, case identity \
     when 'default' then 'has a primary key, but does not use it as its replica identity' \
     when 'full' then 'has no primary key, or a deferrable one: add a key, or use whole rows' \
     else 'has a generated column in its replica identity: give it a primary key of plain columns, and use \
     replica identity default' end, 'alter table ' || oid::regclass || ' replica identity ' || identity \
-    from unfit union all select c.oid, why, fix from pg_class c, lateral (select * from (values \
+    from unfit where identity is distinct from 'full' or oid not in (table incomparable) or exists (select \
+    from pg_index where indrelid = oid and (indisprimary or indisreplident)) \
+    union all select c.oid, why, fix from pg_class c, lateral (select * from (values \
     (0, relkind = 'r' and not pg_has_role(relowner, 'usage') and relowner in (select oid from pg_roles where \
     rolsuper), 'belongs to a superuser: move as a superuser, or give it another owner', null), \
     (1, relkind = 'r' and not pg_has_role(relowner, 'usage'), format('belongs to %s', relowner::regrole), \
@@ -65,8 +69,7 @@ const OF_DATABASE: &str = ", found (id, why, fix) as (select oid, case identity 
     (5, relkind = 'r' and row_security_active(c.oid), 'hides rows by row security', \
     format('alter role %I bypassrls', session_user)), \
     (6, relkind = 'r' and not exists (select from pg_index where indrelid = c.oid and (indisprimary or \
-    indisreplident)) and exists (select from pg_attribute join pg_type t on t.oid = atttypid where \
-    attrelid = c.oid and typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$'), \
+    indisreplident)) and c.oid in (table incomparable), \
     'has no primary key, and a column that can not be compared: add a key', null) \
     ) v (n, applies, why, fix) where applies order by n limit 1) v \
     where c.oid in (table rel) and relkind in ('r', 'p', 'S')) \

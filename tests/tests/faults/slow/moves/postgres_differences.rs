@@ -48,11 +48,13 @@ fn what_would_behave_differently_is_a_difference() -> Result<()> {
         fs::write(&file, fs::read_to_string(&file)? + &format!("app.key = '{SECRET}'\napp.rate = 0.5\n"))?;
         root("app", "select pg_reload_conf()")?;
         root("app", "create table logs (i int primary key); alter table logs replica identity nothing")?;
+        root("app", "create table odd (j json)")?;
         let examined = cluster.command().args(["examine", "--logical", &admin]).output()?;
         let said = String::from_utf8_lossy(&examined.stdout);
         let mend = "alter table public.logs replica identity default;";
         ensure!(said.contains(mend) && said.contains("alter role postgres superuser;"), "{said}");
-        root("app", mend)?;
+        ensure!(said.contains("app.public.odd has no") && !said.contains("alter table public.odd"), "{said}");
+        root("app", &format!("{mend} drop table odd"))?;
         cluster.follow(&options, &[&admin])?;
         says(cluster, &["verify"], 1, "app.public.docs.stored has lexemes of the old version")?;
         root("app", "revoke connect on database app from public")?;

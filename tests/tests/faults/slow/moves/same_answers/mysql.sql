@@ -3,6 +3,8 @@ set global max_sort_length = 2048, global innodb_lock_wait_timeout = 7, global d
 set global group_concat_max_len = 12, global max_prepared_stmt_count = 999
 create table app.stock (id int primary key, n int not null)
 insert into app.stock values (1, 10), (2, 20)
+create table app.numbers (id int auto_increment primary key)
+create table app.highest (n int primary key) select 0 n
 -- Defaults that the catalogs round, or write in the way of one version or zone.
 set time_zone = '+08:00', names utf8mb4
 create table app.defaults (id int primary key, f float not null default 1234567.5,
@@ -82,3 +84,9 @@ g guest app: select hidden()
 !g guest app: select app.open()
 -- A mandatory role is not active by itself.
 !g guest app: select id from child
+-- A number that was rolled back is not given out again.
+n shop app: begin
+n shop app: insert into numbers values ()
+n shop app: rollback
+n shop app: select last_insert_id() > n from highest
+n shop app: update highest set n = last_insert_id()
