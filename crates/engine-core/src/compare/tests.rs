@@ -32,6 +32,8 @@ struct Data {
     flushed: Option<Vec<u64>>,
     flushes: u64,
     is_down: bool,
+    /// How long the first rows take.
+    stall: Duration,
     before_read: Option<Hook>,
     reads: Vec<(String, u64)>,
 }
@@ -91,6 +93,10 @@ impl<const PHYSICAL: bool> Reader for Fake<PHYSICAL> {
     }
 
     async fn rows(&mut self, part @ (name, from, to): &Part) -> Result<Content, EngineError> {
+        let stall = std::mem::take(&mut self.0.lock().unwrap().stall);
+        if !stall.is_zero() {
+            tokio::time::sleep(stall).await;
+        }
         let data = &mut *self.0.lock().unwrap();
         data.reads.push((name.clone(), *from));
         if let Some(hook) = data.before_read {
@@ -315,6 +321,15 @@ async fn the_pace_begins_after_an_allowance() {
             (Copies { pace: Some(rows_per_s * ROW_BYTES), ..Logical::new(3) }, Instant::now());
         copies.finds(&[], ALL).await;
         assert_eq!(began.elapsed(), Duration::from_secs(seconds));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_work_earns_a_pause_and_the_wait_for_a_standby_does_not() {
+    for (number, seconds) in [(1, 30 + 20 * 19), (2, 30)] {
+        let (copies, began) = (Copies { pace: Some(16 * ROW_BYTES), ..Logical::new(3) }, Instant::now());
+        copies.with(number, |data| data.stall = Duration::from_secs(30)).finds(&[], ALL).await;
+        assert_eq!(began.elapsed().as_secs(), seconds);
     }
 }
 

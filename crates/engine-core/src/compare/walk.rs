@@ -15,6 +15,9 @@ use crate::{Cursor, EngineError, Remedy};
 
 /// With a pace: the pause after each part, as a multiple of the time that the part took.
 const PAUSE_FACTOR: u32 = 19;
+/// The standbys' time for a batch counts up to this, or to the primary's own. Beyond that, they lag or have
+/// died, and a pause would only keep the other copies unproved.
+const STANDBY_WORK: Duration = Duration::from_millis(500);
 /// A small database must not wait, so a comparison begins without pauses: for the bytes of this many seconds
 /// of its pace, and for at most this much work.
 const ALLOWED_SECONDS: u32 = 8;
@@ -205,8 +208,10 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
             piece.own = self.comparison.own.rows(&piece.part).await.ok();
         }
         let parts = batch.iter().map(|piece| piece.part.clone()).collect();
+        let own = self.began.elapsed();
         let answers = self.comparison.query_standbys(&RequestedContent::Sums(parts), false).await?;
-        let (work, bytes) = (self.began.elapsed(), batch.iter().map(|piece| piece.bytes).sum::<u64>());
+        let work = self.began.elapsed().min(own + own.max(STANDBY_WORK));
+        let bytes = batch.iter().map(|piece| piece.bytes).sum::<u64>();
         for (at, piece) in batch.into_iter().enumerate() {
             let sum = |has: &_| if let ReturnedContent::Sums(sums) = has { *sums.get(at)? } else { None };
             let mut sums: BTreeMap<_, _> =
