@@ -1,4 +1,4 @@
-//! Refuses DDL that would give each copy another result, and XA transactions that a standby could run.
+//! Refuses DDL that would give each copy another result, and statements that could stop a standby.
 //!
 //! The log has DDL as text, and each standby and each restore runs it anew. The endpoint reads whole batches,
 //! the bodies of new routines, and the texts from which statements are prepared. It can't compute each text,
@@ -8,12 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use super::capabilities::ServerFlavor;
+use super::cascade;
 use super::command::code::PREPARE;
 use super::command::query_text;
 use super::exchange::exchange;
 use super::own_command::{IS_READ_ONLY, failing_if};
 use super::protocol::ProtocolState;
-use super::tokens::{CONDITIONAL, is_one_of, split_prefix, tokens, unquote};
+use super::tokens::{CONDITIONAL, bare, is_one_of, quoted, split_prefix, tokens, unquote};
 use crate::Conn;
 
 /// The error with which MySQL refuses such a default itself: `ER_BINLOG_UNSAFE_SYSTEM_FUNCTION`.
@@ -91,11 +92,6 @@ const SETTINGS: [UnloggedSetting; 12] = [
     of_mariadb("old_mode", |s| s.changes_rows() || s.has(&["utf8", "'utf8'"]) || s.has_prefix("utf8_")),
     of_mariadb("old_passwords", |s| s.has(&["identified"])),
 ];
-
-/// A name without its quotes.
-fn bare(name: &[u8]) -> &[u8] {
-    name.strip_prefix(b"`").and_then(|rest| rest.strip_suffix(b"`")).unwrap_or(name)
-}
 
 fn all_tokens(text: &[u8], escapes: bool) -> Vec<&[u8]> {
     tokens(text, escapes).map(|(_, token)| token).filter(|token| *token != CONDITIONAL).collect()
@@ -187,6 +183,8 @@ struct Hazards {
     has_volatile_default: bool,
     has_xa: bool,
     stores_xa: bool,
+    /// The conditions under which a `DELETE` is refused.
+    cascades: BTreeSet<String>,
     /// The settings that must have the server's value, each with an expression for the value that it has.
     settings: BTreeSet<(&'static str, String)>,
     /// Expressions for the texts that the command may run, and that only the database knows.
@@ -289,6 +287,10 @@ impl Scan {
                 self.assigned.insert(setting.name, value_of(setting.name, value));
             }
         }
+        if !self.is_mariadb {
+            let deletes = words.split(|token| is_one_of(token, &["delete"])).skip(1);
+            self.found.cascades.extend(deletes.filter_map(cascade::condition));
+        }
         let begins = |at: &usize| {
             let word = |at: usize| words.get(at).copied().unwrap_or_default();
             is_one_of(word(*at), &VERBS)
@@ -311,11 +313,6 @@ impl Scan {
             }
         }
     }
-}
-
-/// A name or a word as a string of SQL, without the signs that would need an escape.
-fn quoted(word: &[u8]) -> String {
-    format!("'{}'", String::from_utf8_lossy(word).replace(['\'', '\\'], ""))
 }
 
 /// An expression for the value of the setting `name` after `SET name = token`.
@@ -343,7 +340,7 @@ fn may_have_hazard(text: &[u8], escapes: bool) -> bool {
     let has_more = memchr::memchr(b';', text).is_some_and(|at| at + 1 < text.trim_ascii_end().len())
         || all.peek().is_some_and(|first| is_one_of(first, &["set", "/*"]));
     all.take(if has_more { usize::MAX } else { 1 })
-        .any(|token| is_one_of(token, &VERBS) || is_one_of(token, &["call", "execute", "prepare"]))
+        .any(|token| is_one_of(token, &VERBS) || is_one_of(token, &["call", "delete", "execute", "prepare"]))
 }
 
 impl ProtocolState {
@@ -422,13 +419,16 @@ impl ProtocolState {
             (format!("({value} <=> @@global.{name}) = 0"), refusal(UNSAFE_STATEMENT, &text))
         };
         let for_xa = found.has_xa.then(|| (IS_READ_ONLY.into(), refusal(READ_ONLY, XA_ON_STANDBY)));
+        let for_cascade =
+            |condition: &String| (condition.clone(), refusal(UNSAFE_STATEMENT, cascade::REMEDY));
+        let others = found.cascades.iter().map(for_cascade).chain(for_xa);
         // A row means yes, whatever character set and limit the session has. The error for a setting that
         // this version lacks has no row.
         let ask = |(condition, refusal)| {
             (capabilities.query(format!("SELECT 1 FROM DUAL WHERE {condition} LIMIT 1")), refusal)
         };
         let (questions, refusals): (Vec<_>, Vec<_>) =
-            found.settings.iter().map(for_setting).chain(for_xa).map(ask).unzip();
+            found.settings.iter().map(for_setting).chain(others).map(ask).unzip();
         if questions.is_empty() {
             return Ok(None);
         }

@@ -9,6 +9,7 @@
 
 mod account;
 mod capabilities;
+mod cascade;
 mod command;
 mod command_response;
 mod compression;

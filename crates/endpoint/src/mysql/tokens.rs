@@ -106,6 +106,16 @@ pub(super) fn unquote(token: &[u8], escapes: bool) -> Option<Vec<u8>> {
     Some(content)
 }
 
+/// A name without its quotes.
+pub(super) fn bare(name: &[u8]) -> &[u8] {
+    name.strip_prefix(b"`").and_then(|rest| rest.strip_suffix(b"`")).unwrap_or(name)
+}
+
+/// A name or a word as a string of SQL, without the signs that would need an escape.
+pub(super) fn quoted(word: &[u8]) -> String {
+    format!("'{}'", String::from_utf8_lossy(word).replace(['\'', '\\'], ""))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

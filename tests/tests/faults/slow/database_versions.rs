@@ -99,43 +99,39 @@ fn mysql_8_4() {
 
 mod soak {
     use super::*;
+    use crate::slow::sessions::client::{Session, WRITER};
 
     #[test]
     fn postgres_17() {
         fails_over_and_is_restored(TestDatabase::Postgres, "postgresql-17", "PostgreSQL 17.");
     }
 
-    /// MySQL 8 logs the row of the child, which the cascade has already deleted on a replica.
-    fn delete_from_both_sides_of_a_cascade(name: &str, mend: impl Fn(&Cluster) -> Result<()>) {
-        let options = Options::network().with(TestDatabase::Mysql);
-        scenario("cascade", &options.set(&format!("engine.bin_dir=/var/cache/trine-{name}/quick")), |s| {
+    #[test]
+    fn mysql_refuses_a_delete_that_would_stop_both_standbys_and_is_mended_after_one() {
+        scenario("cascade", &Options::network().with(TestDatabase::Mysql), |s| {
             let (cluster, writer) = (&s.cluster, s.light_writer()?);
-            NodeSession::of(cluster, &cluster.primary()?)?.rows(
-                "use app; create table p (id int primary key); create table c (id int primary key, p int, \
-                 foreign key (p) references p (id) on delete cascade); insert into p values (4); \
-                 insert into c values (5, 4); delete p, c from p straight_join c on c.p = p.id",
+            let (mut client, standbys) =
+                (Session::open(cluster, "n2", WRITER)?, cluster.status()?.standbys());
+            client.run(
+                "create table p (id int primary key); create table c (id int primary key, p int, \
+                 foreign key (p) references p (id) on delete cascade); create table d like p; \
+                 insert into p values (4); insert into c values (5, 4); insert into d values (4)",
             )?;
-            mend(cluster)?;
-            writer.wait_acked(20)?;
-            cluster.wait_healthy()?;
-            cluster.trine_ok(&["verify"]).map(drop)
-        });
-    }
+            client.run("delete c, d from p join c on c.p = p.id join d on d.id = p.id where p.id = 0")?;
+            let delete = "delete a, b from app.p a join app.c b on b.p = a.id where a.id = 4";
+            let answer = client.run(delete);
+            ensure!(format!("{answer:?}").contains("one table at a time"), "{answer:?}");
 
-    #[test]
-    fn mysql_9_repeats_a_delete_from_both_sides_of_a_cascade() {
-        delete_from_both_sides_of_a_cascade("mysql", checks::not_rebuilt);
-    }
-
-    #[test]
-    fn mysql_8_4_is_mended_by_the_manual_after_both_standbys_have_stopped() {
-        delete_from_both_sides_of_a_cascade("mysql-8.4", |cluster| {
-            let standbys = cluster.status()?.standbys();
+            NodeSession::of(cluster, &cluster.primary()?)?.rows(&format!("use app; {delete}"))?;
             cluster.wait_status("two stopped standbys", Duration::from_secs(90), |status| {
                 standbys.iter().all(|node| format!("{:?}", status.node(node)).contains("find record"))
             })?;
             cluster.trine_ok(&["node", "rebuild", &standbys[0], "--force"])?;
-            cluster.trine(&["node", "rebuild", &standbys[1]]).map(drop)
+            // The other one may have begun its rebuild by itself.
+            cluster.trine(&["node", "rebuild", &standbys[1]])?;
+            writer.wait_acked(20)?;
+            cluster.wait_healthy()?;
+            cluster.trine_ok(&["verify"]).map(drop)
         });
     }
 
