@@ -65,6 +65,8 @@ impl ControlData {
         let said = format!("{}{}", String::from_utf8_lossy(&output.stderr), text.trim());
         let damage = match () {
             () if said.contains("CRC checksum does not match") => Some("its checksum is wrong"),
+            // Version 19 looks at no checksum if the file's own version is wrong.
+            () if said.contains("untrustworthy") => Some("pg_controldata does not trust it"),
             () if said.contains("could not read file") => Some("it can't be read"),
             () => None,
         };

@@ -34,6 +34,8 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 const SEED_PATIENCE: Duration = Duration::from_millis(20);
 /// How often all slots are advanced, also to where they are: only a second pass frees the log behind them.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
+/// The seed does not wait for a sweep if it is this far behind. The WAL of a burst could fill the disk.
+const SEED_STEP: u64 = 16 << 20;
 /// Each advance reads some log again. Between the sweeps, the pause is this many times as long as the work.
 const REST_FACTOR: u32 = 20;
 
@@ -157,10 +159,13 @@ impl Mirror<'_> {
         if advances {
             self.next_advance = began + SWEEP_INTERVAL.min(began.elapsed() * REST_FACTOR);
         }
-        if sweeps {
-            if let (Ok(at), Some(session)) = (seed, &self.seed) {
-                advance(session, SEED, seed_limit(list, &report.ready).min(replayed).max(at)).await?;
+        if let (Ok(at), Some(session)) = (seed, &self.seed) {
+            let to = seed_limit(list, &report.ready).min(replayed).max(at);
+            if sweeps || to - at >= SEED_STEP {
+                advance(session, SEED, to).await?;
             }
+        }
+        if sweeps {
             self.next_sweep = Instant::now() + SWEEP_INTERVAL;
         }
         Ok(report)

@@ -63,7 +63,10 @@ fn a_closed_standby_acknowledges_seals_and_leads() {
         let log = primary.agent_log();
         let found =
             log.lines().rfind(|line| line.contains("admits no readers")).context("it was not closed")?;
-        ensure!(found.contains(fork), "the timeline begins at {fork}: {found}");
+        // Version 19 pads the second half.
+        let (high, low) = fork.split_once('/').context("no LSN")?;
+        let fork = format!("{high}/{}", low.trim_start_matches('0'));
+        ensure!(found.contains(&fork), "the timeline begins at {fork}: {found}");
         let has_opened = |standby: &String| {
             Ok(cluster.sql(standby, "app")?.value("select count(*) from imported")? == "0")
         };
