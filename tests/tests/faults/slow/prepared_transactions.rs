@@ -57,7 +57,12 @@ fn a_restore_ends_in_the_first_record_of_an_epoch() -> Result<()> {
 fn a_new_copy_passes_the_ends_of_epochs() -> Result<()> {
     with_cluster("prepared-copy", options(), |cluster, _| {
         prepare_and_switch(cluster)?;
-        let node = cluster.status()?.standbys().pop().context("no standby")?;
+        // No node takes its own backup, and any standby may have made the only one.
+        let events = cluster.events()?;
+        let maker = events.iter().find(|event| event["text"].to_string().contains("base backup"));
+        let maker = &maker.context("no backup")?["node"];
+        let mut standbys = cluster.status()?.standbys().into_iter();
+        let node = standbys.rfind(|node| maker != node.as_str()).context("no standby")?;
         let events = lose_copy(cluster, &node)?;
         ensure!(events.contains("has a fresh copy from the store"), "{events}");
         cluster.trine_ok(&["switchover", "--to", &node])?;

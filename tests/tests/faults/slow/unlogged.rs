@@ -32,7 +32,8 @@ fn planned_work_keeps_unlogged_rows_or_is_refused() {
              alter table hen add foreign key (id) references egg; \
              create unlogged table \"odd\\'\" (id serial); insert into \"odd\\'\" default values; \
              alter sequence \"odd\\'_id_seq\" set logged; \
-             alter database app set standard_conforming_strings = off; \
+             do $$ begin if current_setting('server_version_num')::int < 190000 then \
+             alter database app set standard_conforming_strings = off; end if; end $$; \
              create unlogged table uses (id int references cache); \
              insert into cache select from generate_series(1, 1000); insert into uses table cache",
         )?;
