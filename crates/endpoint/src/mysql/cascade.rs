@@ -1,7 +1,7 @@
 //! Recognizes a multi-table `DELETE` that would stop each standby and each restore of MySQL.
 //!
-//! If a statement deletes a parent, the cascade removes its child. MySQL then logs the statement's own deletion
-//! of the child too, and a replica no longer finds that row (MySQL's bug 80821).
+//! If a statement deletes a parent, the cascade removes its child. MySQL then logs the statement's own
+//! deletion of the child too, and a replica no longer finds that row (MySQL's bug 80821).
 
 use super::tokens::{bare, is_one_of, quoted};
 
@@ -40,8 +40,8 @@ pub(super) fn condition(words: &[&[u8]]) -> Option<String> {
     let has_key = |child: &str, parent: &str| {
         format!(
             "EXISTS (SELECT 1 FROM information_schema.referential_constraints WHERE delete_rule = 'CASCADE' \
-             AND (constraint_schema = DATABASE() OR constraint_schema IN ({all})) AND table_name IN ({child}) \
-             AND referenced_table_name IN ({parent}))"
+             AND (constraint_schema = DATABASE() OR constraint_schema IN ({all})) \
+             AND table_name IN ({child}) AND referenced_table_name IN ({parent}))"
         )
     };
     let (to_child, from_parent) = (has_key(&deleted, &all), has_key(&all, &deleted));
