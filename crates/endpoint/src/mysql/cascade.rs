@@ -12,12 +12,12 @@ pub(super) const REMEDY: &str =
 fn targets<'a>(words: &'a [&'a [u8]]) -> Option<&'a [&'a [u8]]> {
     let mut parts = words.split(|word| is_one_of(word, &["from"]));
     let (before, after) = (parts.next()?, parts.next()?);
-    let using = after.iter().position(|word| is_one_of(word, &["using", "where", "order", "partition"]));
-    let listed = using.filter(|at| after.get(*at).is_some_and(|word| is_one_of(word, &["using"])));
-    let lists = [Some(before), listed.and_then(|at| after.get(..at))];
-    // In `DELETE a FROM a, b JOIN c USING (id)`, the second list is no list of targets.
-    let has_own = before.iter().any(|word| !is_one_of(word, &["low_priority", "quick", "ignore"]));
-    lists[usize::from(!has_own)].filter(|list| list.contains(&&b","[..]))
+    let list = if before.iter().any(|word| !is_one_of(word, &["low_priority", "quick", "ignore"])) {
+        before
+    } else {
+        after.get(..after.iter().position(|word| is_one_of(word, &["using"]))?)?
+    };
+    (list.contains(&&b","[..]) && !list.iter().any(|word| is_one_of(word, &["where"]))).then_some(list)
 }
 
 /// The SQL condition under which the statement must be refused. `words` are its tokens after `DELETE`.
@@ -75,6 +75,7 @@ mod tests {
             "delete from t partition (a, b) order by a, b",
             "delete a from a, b join c using (id)",
             "delete from a using a, b",
+            "delete from t where (a, b) = (1, 2) and match (c) against (convert(d using utf8mb4))",
             "delete",
         ] {
             assert_eq!(deleted(text), None, "{text}");
