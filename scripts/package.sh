@@ -51,7 +51,7 @@ fill_prefix() {
     "$program" completions zsh >"$share/zsh/site-functions/_trine"
     "$program" completions fish >"$share/fish/vendor_completions.d/trine.fish"
     cp -r README.md CHANGELOG.md docs "$share/doc/trine"
-    cp -r contrib/{apparmor,grafana,prometheus,package/needrestart.conf} "$share/doc/trine/contrib"
+    cp -r contrib/{grafana,prometheus,package/needrestart.conf} "$share/doc/trine/contrib"
     cp LICENSE "$share/doc/trine/copyright"
     chmod -R u=rwX,go=rX "$1"
 }
