@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use trine_engine_core::common::parameters::Parameters;
-use trine_engine_core::{EngineError, NewestKnown};
+use trine_engine_core::{EngineError, NewestKnown, version_numbers};
 
 use crate::Dialect;
 
@@ -141,8 +141,7 @@ fn version_in(is_product: fn(&str) -> bool, text: &str) -> Option<(u32, u32, u32
     if !is_product(text) {
         return None;
     }
-    let mut numbers = version.split(['.', '-']).map(|n| n.parse::<u32>().ok());
-    Some((numbers.next()??, numbers.next()??, numbers.next()??))
+    version_numbers(version).first_chunk().map(|&[major, minor, patch]| (major, minor, patch))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use trine_engine_core::common::adoption::{APP_KEEPS_PASSWORD, Adoption, check_ow
 use trine_engine_core::common::files::sync_all;
 use trine_engine_core::common::log_excerpt::deciding_lines;
 use trine_engine_core::common::safe_fs;
-use trine_engine_core::{AdoptionResult, EngineError};
+use trine_engine_core::{AdoptionResult, EngineError, version_numbers};
 
 use crate::paths::own;
 use crate::session::{MysqlSession, column, literal};
@@ -392,8 +392,7 @@ pub(crate) fn find_links(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
 
 /// Returns the first two numbers of a version: `10.11` for `10.11.19-MariaDB`.
 pub(super) fn major_minor(version: &str) -> Option<(u32, u32)> {
-    let mut numbers = version.trim().split(['.', '-']).map(|n| n.parse::<u32>().ok());
-    Some((numbers.next()??, numbers.next()??))
+    version_numbers(version.trim()).first_chunk().map(|&[major, minor]| (major, minor))
 }
 
 #[cfg(test)]
