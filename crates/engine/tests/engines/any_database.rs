@@ -437,11 +437,7 @@ async fn what_must_not_outlive_a_process_is_removed_before_each_start() {
     wait_stopped(&instance).await;
 }
 
-mod slow {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn firebird() {
-        check_lifecycle("firebird").await;
-    }
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn firebird() {
+    check_lifecycle("firebird").await;
 }

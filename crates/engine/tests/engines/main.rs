@@ -7,9 +7,11 @@
 )]
 
 mod any_database;
+mod containers;
 mod logs;
 mod machine;
+mod mysql;
+mod planted_links;
 mod postgres;
-mod slow;
 mod volume_copies;
 mod wait;

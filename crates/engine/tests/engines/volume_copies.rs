@@ -390,38 +390,34 @@ async fn a_restored_backup_is_not_replaced() {
     n1.rebuild().await.unwrap();
 }
 
-mod slow {
-    use super::*;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_long_log_is_kept_with_little_memory_and_survives_a_power_loss() {
+    let (node, images) = (shell("sleep 60", ""), tempfile::tempdir().unwrap());
+    let [image, after_loss, mounted] = ["disk", "after-loss", "mounted"].map(|n| images.path().join(n));
+    File::create(&image).unwrap().set_len(1 << 30).unwrap();
+    run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
+    let _disk = SmallDisk::mount_image(node.dir.path(), &image);
+    let content = vec![7; 48 * MIB];
+    let old = primary(&node.dir.path().join("volume"), Epoch(2), &SyncSetting::Wait, "orders", &content);
+    old.close_and_wait("the node is lost");
+    let n1 = Returned::start(node).await;
 
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_long_log_is_kept_with_little_memory_and_survives_a_power_loss() {
-        let (node, images) = (shell("sleep 60", ""), tempfile::tempdir().unwrap());
-        let [image, after_loss, mounted] = ["disk", "after-loss", "mounted"].map(|n| images.path().join(n));
-        File::create(&image).unwrap().set_len(1 << 30).unwrap();
-        run(Command::new("mkfs.ext4").args(["-q", "-F"]).arg(&image));
-        let _disk = SmallDisk::mount_image(node.dir.path(), &image);
-        let content = vec![7; 48 * MIB];
-        let old = primary(&node.dir.path().join("volume"), Epoch(2), &SyncSetting::Wait, "orders", &content);
-        old.close_and_wait("the node is lost");
-        let n1 = Returned::start(node).await;
-
-        // This sets the peak back to the memory that is in use now (proc(5)).
-        fs::write("/proc/self/clear_refs", "5").unwrap();
-        let before = peak_memory();
-        n1.rejoin().await.unwrap();
-        let used = peak_memory().saturating_sub(before);
-        // Only nextest gives each test a process of its own.
-        if std::env::var_os("NEXTEST").is_some() {
-            assert!(used < content.len() / 2, "the rewind has used {} MiB", used / MIB);
-        }
-
-        // The log is cut off now. The image has only what has reached the disk.
-        n1.engine.stop().await.unwrap();
-        run(Command::new("cp").arg(&image).arg(&after_loss));
-        fs::create_dir(&mounted).unwrap();
-        let _after_loss = SmallDisk::mount_image(&mounted, &after_loss);
-        let kept = mounted.join("kept").join(n1.kept()[0].file_name().unwrap());
-        assert!(fs::read(kept.join("changed/orders")).unwrap() == content, "the content is lost");
-        assert!(kept.join("note.json").exists());
+    // This sets the peak back to the memory that is in use now (proc(5)).
+    fs::write("/proc/self/clear_refs", "5").unwrap();
+    let before = peak_memory();
+    n1.rejoin().await.unwrap();
+    let used = peak_memory().saturating_sub(before);
+    // Only nextest gives each test a process of its own.
+    if std::env::var_os("NEXTEST").is_some() {
+        assert!(used < content.len() / 2, "the rewind has used {} MiB", used / MIB);
     }
+
+    // The log is cut off now. The image has only what has reached the disk.
+    n1.engine.stop().await.unwrap();
+    run(Command::new("cp").arg(&image).arg(&after_loss));
+    fs::create_dir(&mounted).unwrap();
+    let _after_loss = SmallDisk::mount_image(&mounted, &after_loss);
+    let kept = mounted.join("kept").join(n1.kept()[0].file_name().unwrap());
+    assert!(fs::read(kept.join("changed/orders")).unwrap() == content, "the content is lost");
+    assert!(kept.join("note.json").exists());
 }

@@ -1,0 +1,50 @@
+//! Events, triggers and functions of users work before and after a failover.
+
+use trine_engine::{Engine, SyncSetting};
+use trine_protocol::Epoch;
+
+use super::node::{APP_PASSWORD, Cluster, wait_until};
+use super::on_both;
+
+on_both!(events_triggers_and_functions_work_on_the_primary);
+
+async fn events_triggers_and_functions_work_on_the_primary(cluster: Cluster) {
+    let mut config = cluster.config("n1");
+    config.parameters.insert("event_scheduler".into(), "ON".into());
+    let first = cluster.primary(config).await;
+    let mut app = first.session("app", APP_PASSWORD).await.unwrap();
+    for statement in [
+        "create table app.t (i int primary key auto_increment, server int)",
+        "create trigger app.doubles before insert on app.t for each row set new.server = @@server_id",
+        "create function app.two() returns int return 2",
+        "create event app.ticks on schedule every 1 second do insert into app.t values ()",
+        "create event app.off on schedule every 1 second disable do insert into app.t values ()",
+    ] {
+        app.run(statement).await;
+    }
+    app.run("xa recover").await;
+    let ticks = async |node: &super::node::Node| {
+        let there = format!("select count(*) from app.t where server = {}", node.config.server_id);
+        wait_until("the event runs", || async { node.root().await.value(&there).await != "0" }).await;
+    };
+    ticks(&first).await;
+    let mut config = cluster.config("n2");
+    config.parameters.insert("event_scheduler".into(), "ON".into());
+    let second = cluster.standby_as(config, &first).await;
+    let scheduler = "select @@global.event_scheduler";
+    assert_eq!(second.root().await.value(scheduler).await, "OFF", "a standby runs events");
+    first.kill_and_wait().await;
+    let sealed = second.engine.seal().await.unwrap();
+    second.engine.set_sync(&SyncSetting::Alone).await.unwrap();
+    second.engine.promote(Epoch(3), &[].into(), sealed).await.unwrap();
+    second.pass_barrier(3).await;
+    ticks(&second).await;
+    let mut root = second.root().await;
+    let off = "select status from information_schema.events where event_name = 'off'";
+    assert_eq!(root.value(off).await, "DISABLED");
+    let definers = "select group_concat(distinct definer) from information_schema.events";
+    assert_eq!(root.value(definers).await, "app@%");
+    // The former primary returns as a standby. Its events are unchanged and do not run.
+    first.engine.start().await.unwrap();
+    assert_eq!(first.root().await.value(scheduler).await, "OFF", "a standby runs events");
+}

@@ -1,0 +1,31 @@
+//! A primary's binary log that somebody resets.
+
+use trine_engine::Engine;
+use trine_protocol::Epoch;
+
+use super::node::Cluster;
+use super::on_both;
+
+on_both!(a_reset_log_is_reported_and_the_data_is_complete);
+
+/// Elections rest on two facts. The seal says that the log was reset, because the position no longer shows
+/// what the copy has. And the data is complete, whether it was written before or after the reset. So a
+/// cluster of one node can go on with this copy.
+async fn a_reset_log_is_reported_and_the_data_is_complete(cluster: Cluster) {
+    let node = cluster.primary(cluster.config("n1")).await;
+    let mut root = node.root().await;
+    root.run("create table app.orders (id int primary key)").await;
+    root.run("insert into app.orders values (1)").await;
+    root.run(if cluster.is_mysql() { "reset binary logs and gtids" } else { "reset master" }).await;
+    root.run("insert into app.orders values (2)").await;
+    node.kill_and_wait().await;
+    node.engine.start().await.unwrap();
+    let sealed = node.engine.seal().await.unwrap();
+    assert!(sealed.is_log_reset() && sealed.position().epoch < Epoch(2), "{sealed:?}");
+    node.promote_in(3).await;
+    assert_eq!(node.root().await.value("select count(*) from app.orders").await, "2");
+    node.kill_and_wait().await;
+    node.engine.start().await.unwrap();
+    let sealed = node.engine.seal().await.unwrap();
+    assert!(!sealed.is_log_reset() && sealed.position().epoch == Epoch(3), "{sealed:?}");
+}

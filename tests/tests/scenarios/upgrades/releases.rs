@@ -1,0 +1,391 @@
+//! Clusters that a released version of trine has created, and that go on with the version under test.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use serde_json::Value;
+use trine_protocol::FeatureLevel;
+use trine_tests::cluster::{TestDatabase, trine_binary};
+use trine_tests::machine_lock::lock_machine;
+use trine_tests::namespace::run;
+use trine_tests::redis::{RedisReply, RedisSession};
+use trine_tests::scenario::{Writer, wait_event};
+use trine_tests::store::{TestStore, wait_restorable};
+use trine_tests::volume::redis_scenario;
+use trine_tests::writer::WriterOptions;
+use trine_tests::{Cluster, Options, checks, scenario};
+use trine_volume::{DirectoryStorage, Volume, VolumeSettings};
+
+/// The release without feature levels. All of its nodes stop for an upgrade.
+const FIRST: &str = "7c52d83";
+
+/// The first release from which a cluster is upgraded node by node.
+pub(crate) const SECOND: &str = "33c4ff34";
+
+const THIRD: &str = "27dc21af";
+
+/// The last release without strong reads.
+const FOURTH: &str = "761889ee";
+
+pub(crate) const LATEST: &str = "bc26509f";
+
+const NODES: [&str; 3] = ["n1", "n2", "n3"];
+
+/// The time limit only ends a test that hangs.
+const WITHIN: Duration = Duration::from_secs(60);
+
+/// The program of a release.
+pub(crate) fn release(name: &str) -> Result<PathBuf> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/previous-version.sh");
+    Ok(run(Command::new("bash").arg(script).arg(name))?.trim().into())
+}
+
+/// A local cluster that this release creates.
+pub(crate) fn created_by(name: &str) -> Result<Options> {
+    Ok(Options { version: Some(release(name)?), ..Options::local() })
+}
+
+/// Runs a command on a local cluster. The agents that the command starts run `program`, too.
+fn local(cluster: &Cluster, program: &Path, arguments: &[&str]) -> Result<String> {
+    let mut command = cluster.client_namespace().command(program.as_os_str());
+    run(command.args(arguments).arg("--dir").arg(cluster.dir()))
+}
+
+pub(crate) fn start(cluster: &Cluster, node: &str, program: &Path) -> Result<()> {
+    local(cluster, program, &["local", "start-node", node]).map(drop)
+}
+
+/// Kills the primary, and lets it rejoin after `write` has got through to its successor.
+fn fail_over(
+    cluster: &Cluster,
+    write: impl Fn() -> Result<()>,
+    start: impl Fn(&str) -> Result<()>,
+) -> Result<()> {
+    let before = cluster.wait_healthy()?;
+    let primary = before.primary.context("a healthy cluster has a primary")?;
+    cluster.kill_nodes(&[&primary])?;
+    cluster.wait_new_primary(before.epoch)?;
+    write()?;
+    start(&primary)?;
+    cluster.wait_healthy().map(drop)
+}
+
+fn wait_newest_level(cluster: &Cluster) -> Result<()> {
+    wait_event(cluster, &[&format!("feature level {}:", FeatureLevel::NEWEST)], WITHIN).map(drop)
+}
+
+/// Gives a cluster of the first release a history, and checks that `upgrade` keeps it.
+fn keeps_history(cluster: &Cluster, upgrade: impl FnOnce() -> Result<()>) -> Result<()> {
+    // The wording of an event may change.
+    let events = || -> Result<Vec<_>> {
+        let facts = |e: &Value| ["number", "time", "kind", "epoch", "evidence"].map(|key| e[key].clone());
+        Ok(cluster.events()?.iter().map(facts).collect())
+    };
+    cluster.trine_ok(&["switchover"])?;
+    let (epoch, before) = (cluster.wait_healthy()?.epoch, events()?);
+    upgrade()?;
+    ensure!(cluster.wait_healthy()?.epoch >= epoch, "the epoch is lower than {epoch}");
+    wait_newest_level(cluster)?;
+    let after = events()?;
+    ensure!(after.starts_with(&before), "the events were {before:?}, and are {after:?}");
+    Ok(())
+}
+
+/// Checks that `new` has every key of `old`, at any depth.
+fn has_keys(old: &Value, new: &Value) -> Result<()> {
+    match (old, new) {
+        (Value::Object(old), _) => old.iter().try_for_each(|(key, value)| {
+            has_keys(value, new.get(key).with_context(|| format!("no {key} in {new}"))?)
+        }),
+        (Value::Array(old), Value::Array(new)) => old.iter().zip(new).try_for_each(|(o, n)| has_keys(o, n)),
+        _ => Ok(()),
+    }
+}
+
+/// Upgrades a local cluster of the first release with `local down` and `local up`.
+fn stop_and_start(cluster: &Cluster, write: impl Fn() -> Result<()>) -> Result<()> {
+    let (old, new) = (release(FIRST)?, trine_binary()?);
+    let answers = |program: &Path| -> Result<Value> {
+        let ask =
+            |command| Ok(serde_json::from_str::<Value>(&local(cluster, program, &[command, "--json"])?)?);
+        ["status", "events", "endpoints", "doctor"].into_iter().map(ask).collect()
+    };
+    let before = answers(&old)?;
+    keeps_history(cluster, || {
+        write()?;
+        local(cluster, &old, &["local", "down"])?;
+        local(cluster, &new, &["local", "up"]).map(drop)
+    })?;
+    // The old program stands for the clients of the old API.
+    has_keys(&before, &answers(&old)?)?;
+    has_keys(&before, &answers(&new)?)?;
+    local(cluster, &old, &["pause", "--reason", "a test"])?;
+    local(cluster, &old, &["resume"])?;
+    fail_over(cluster, write, |node| start(cluster, node, &new))
+}
+
+fn opens(name: &str, database: TestDatabase) -> Result<()> {
+    scenario(name, &created_by(FIRST)?.with(database), |s| {
+        let writer = s.writer()?;
+        stop_and_start(&s.cluster, || writer.wait_acked(20))
+    });
+    Ok(())
+}
+
+#[test]
+fn mariadb_of_the_first_release_opens() -> Result<()> {
+    opens("first-mariadb", TestDatabase::Mariadb)
+}
+
+#[test]
+fn a_volume_of_the_first_release_opens() -> Result<()> {
+    redis_scenario("first-volume", created_by(FIRST)?, |s| {
+        let clients = s.clients()?;
+        stop_and_start(&s.cluster, || clients.wait_acked(20))
+    });
+    Ok(())
+}
+
+/// Upgrades a paused cluster from the first release's `trine init`, whose nodes are killed under load.
+fn opens_after_crashes(name: &str, database: TestDatabase, engine: &str) -> Result<()> {
+    let (_lock, old) = (lock_machine()?, release(FIRST)?);
+    let options = Options { version: Some(old.clone()), ..Options::network().with(database) };
+    let cluster = &Cluster::create(name, &options)?;
+    let nodes = cluster.nodes().iter().map(|n| format!("--node={0}={1},zone={0}", n.name, n.address));
+    let init = ["init", "--cluster", "test", "--engine", engine, "--out"];
+    run(Command::new(&old).args(init).arg(cluster.dir()).args(nodes))?;
+    crash_and_start(cluster, &old).with_context(|| cluster.describe())
+}
+
+fn crash_and_start(cluster: &Cluster, old: &Path) -> Result<()> {
+    let start_all = || NODES.iter().try_for_each(|node| cluster.start_node(node));
+    start_all()?;
+    cluster.wait_healthy()?;
+    let clients = WriterOptions { dsn: cluster.writers()?, ..WriterOptions::default() };
+    let writer = Writer::start(cluster.client_namespace(), clients)?;
+    keeps_history(cluster, || {
+        cluster.trine_ok(&["pause", "--reason", "an upgrade"])?;
+        writer.wait_acked(20)?;
+        NODES.iter().for_each(|node| cluster.install(node, None));
+        // The second crash interrupts the first start of the new version.
+        for _ in 0..2 {
+            cluster.kill_nodes(&NODES)?;
+            start_all()?;
+            cluster.wait_status("the pause", WITHIN, |s| s.paused == Some("an upgrade".into()))?;
+        }
+        cluster.trine_ok(&["resume"]).map(drop)
+    })?;
+    let start_after_refusal = |node: &str| {
+        cluster.install(node, Some(old));
+        let ended = cluster.run_agent(node)?;
+        let said = cluster.node(node).agent_log() + &String::from_utf8_lossy(&ended.stderr);
+        ensure!(!ended.status.success() && said.contains("an entry can't be read"), "{ended:?}");
+        cluster.install(node, None);
+        cluster.start_node(node)
+    };
+    fail_over(cluster, || writer.wait_acked(20), start_after_refusal)?;
+    let reports = [writer.stop()?];
+    checks::nothing_lost(cluster, &reports)?;
+    checks::copies_consistent(cluster, &reports)
+}
+
+#[test]
+fn postgres_of_the_first_release_opens_after_crashes() -> Result<()> {
+    opens_after_crashes("first-crashes", TestDatabase::Postgres, "postgres")
+}
+
+/// Upgrades a local cluster of the release `from` node by node.
+fn roll(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Result<()> {
+    let (old, new) = (release(from)?, trine_binary()?);
+    let restart = |node: &str, program: &Path| {
+        cluster.kill_nodes(&[node])?;
+        start(cluster, node, program)?;
+        cluster.wait_healthy()?;
+        write()
+    };
+    let levels = || -> Result<usize> {
+        Ok(cluster.events()?.iter().filter(|e| e.to_string().contains("uses feature level")).count())
+    };
+    let levels_before = levels()?;
+    // `SECOND` tells no other node the times of the last commits. So these must be in the store before a
+    // node that has just started takes over, or a restore can't tell when the writes began.
+    write()?;
+    wait_restorable(cluster)?;
+    let standby = cluster.wait_healthy()?.standbys().remove(0);
+    restart(&standby, &new)?;
+    if from == SECOND {
+        let refusal =
+            local(cluster, &new, &["upgrade", "--yes"]).err().context("an upgrade below level 3")?;
+        ensure!(format!("{refusal:#}").contains("upgrade every node first"), "{refusal:#}");
+    }
+    // Two versions fail over together, and a node can go back.
+    fail_over(cluster, &write, |node| start(cluster, node, &old))?;
+    restart(&standby, &old)?;
+    for node in NODES {
+        ensure!(levels()? == levels_before, "the level is raised before the last node is upgraded");
+        restart(node, &new)?;
+    }
+    wait_newest_level(cluster)
+}
+
+fn roll_postgres(from: &str) -> Result<()> {
+    let store = TestStore::create("upgrade")?;
+    scenario("upgrade", &store.options(created_by(from)?), |s| {
+        // The base backup is complete, so the rows are only in the log.
+        wait_restorable(&s.cluster)?;
+        let query = format!("select count(*) || ' ' || sum(id) from {}", s.writer()?.stop()?.table);
+        let state = || -> Result<_> {
+            let rows = s.cluster.sql(&s.cluster.primary()?, "app")?.value(&query)?;
+            Ok((wait_restorable(&s.cluster)?, rows))
+        };
+        let before = state()?;
+        let writer = s.writer()?;
+        roll(&s.cluster, from, || writer.wait_acked(20))?;
+        writer.stop()?;
+        // The commands of `s.cluster` run the release's program.
+        let new = Cluster::create("upgraded", &Options::local())?;
+        for (time, rows) in [before, state()?] {
+            let restored = store.restored_value(&new, &time, &query)?;
+            ensure!(restored == rows, "--to {time} has {restored}, not {rows}");
+        }
+        Ok(())
+    });
+    Ok(())
+}
+
+#[test]
+fn postgres_and_its_store_are_upgraded_node_by_node() -> Result<()> {
+    roll_postgres(LATEST)
+}
+
+#[test]
+fn strong_reads_are_refused_beside_a_release_that_does_not_know_them() -> Result<()> {
+    scenario("upgrade-strong", &created_by(FOURTH)?, |s| {
+        let (cluster, new) = (&s.cluster, trine_binary()?);
+        let set = |how| local(cluster, &new, &["set", "endpoint.reader_consistency=strong", how]);
+        let upgrade = |node: &str| {
+            cluster.kill_nodes(&[node])?;
+            start(cluster, node, &new)?;
+            cluster.wait_healthy().map(drop)
+        };
+        upgrade("n1").and_then(|()| upgrade("n2"))?;
+        let refusal = set("--yes").err().context("strong reads beside an older node")?;
+        ensure!(format!("{refusal:#}").contains("n3 rejects this"), "{refusal:#}");
+        upgrade("n3")?;
+        // The scenario's last checks run the release's program, which can't read this key.
+        set("--dry-run").map(drop)
+    });
+    Ok(())
+}
+
+#[test]
+fn a_volume_and_its_store_are_upgraded_node_by_node() -> Result<()> {
+    roll_volume(LATEST)
+}
+
+fn roll_volume(from: &str) -> Result<()> {
+    let ledger = |cluster: &Cluster| -> Result<RedisReply> {
+        cluster.as_client(async |dsn| {
+            RedisSession::connect(&dsn, WITHIN).await?.request(&["LRANGE", "ledger", "0", "-1"]).await
+        })
+    };
+    let store = TestStore::create("v-upgrade")?;
+    redis_scenario("v-upgrade", store.options(created_by(from)?), |s| {
+        wait_restorable(&s.cluster)?;
+        s.clients()?.stop()?;
+        let (time, values) = (wait_restorable(&s.cluster)?, ledger(&s.cluster)?);
+        let clients = s.clients()?;
+        roll(&s.cluster, from, || clients.wait_acked(20))?;
+        clients.stop()?;
+        let new = Cluster::create("v-upgraded", &Options::local().volume("redis"))?;
+        store.json(&new, &["restore", "--to", &time, "--dir", &new.dir().to_string_lossy()])?;
+        ensure!(ledger(&new)? == values, "--to {time} has other values");
+        Ok(())
+    });
+    Ok(())
+}
+
+/// `tests/compat/README.md` says where the files come from.
+#[test]
+fn the_volume_of_a_killed_primary_of_each_release_is_read() -> Result<()> {
+    for name in [FIRST, SECOND, THIRD, FOURTH, LATEST] {
+        let (kept, dir) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("compat"), tempfile::tempdir()?);
+        run(Command::new("tar").arg("-xf").arg(kept.join(name).join("node.tar.gz")).current_dir(&dir))?;
+        let storage = DirectoryStorage::open(dir.path().join("volume"))?;
+        let volume = Volume::open(Arc::new(storage), VolumeSettings::default())?;
+        ensure!(volume.position().epoch.0 == 4, "{name}: {}", volume.position());
+        let files = dir.path().join("files");
+        volume.export_files(&files)?;
+        volume.close_cleanly();
+        let log = std::fs::read_to_string(files.join("appendonlydir/appendonly.aof.1.incr.aof"))?;
+        ensure!(log.contains("before-the-switchover") && log.contains("before-the-crash"), "{name}: {log}");
+    }
+    Ok(())
+}
+
+/// The commands below `command`, each with each of its options, as the help of `program` lists them.
+fn options_of(program: &Path, command: &str) -> Result<Vec<(String, String)>> {
+    let help = run(Command::new(program).args(command.split_whitespace()).arg("-h"))?;
+    let options = help.split_whitespace().filter(|word| word.starts_with('-'));
+    let option = |word: &str| word.trim_end_matches(|c: char| !c.is_alphanumeric()).to_owned();
+    let mut found: Vec<_> = options.map(|word| (command.to_owned(), option(word))).collect();
+    let listed = help.lines().skip_while(|line| *line != "Commands:").take_while(|line| !line.is_empty());
+    for name in listed.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()) {
+        if !["", "help"].contains(&name) {
+            found.extend(options_of(program, &format!("{command} {name}"))?);
+        }
+    }
+    Ok(found)
+}
+
+#[test]
+fn the_commands_and_options_of_the_releases_remain() -> Result<()> {
+    let new = trine_binary()?;
+    // The help does not list `trine volume`.
+    let known = [options_of(&new, "")?, options_of(&new, " volume")?].concat();
+    for name in [FIRST, SECOND, THIRD, FOURTH, LATEST] {
+        let mut options = options_of(&release(name)?, "")?;
+        ensure!(options.contains(&(" local up".to_owned(), "--dir".to_owned())), "{options:?}");
+        options.retain(|option| !known.contains(option));
+        ensure!(options.is_empty(), "only {name} has {options:?}");
+    }
+    Ok(())
+}
+
+#[test]
+fn postgres_of_the_second_release_is_upgraded_node_by_node() -> Result<()> {
+    roll_postgres(SECOND)
+}
+
+#[test]
+fn a_volume_of_the_second_release_is_upgraded_node_by_node() -> Result<()> {
+    roll_volume(SECOND)
+}
+
+#[test]
+fn postgres_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
+    roll_postgres(THIRD)
+}
+
+#[test]
+fn a_volume_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
+    roll_volume(THIRD)
+}
+
+#[test]
+fn mysql_of_the_first_release_opens() -> Result<()> {
+    opens("first-mysql", TestDatabase::Mysql)
+}
+
+#[test]
+fn postgres_of_the_first_release_opens() -> Result<()> {
+    opens("first-postgres", TestDatabase::Postgres)
+}
+
+#[test]
+fn mariadb_of_the_first_release_opens_after_crashes() -> Result<()> {
+    opens_after_crashes("first-m-crashes", TestDatabase::Mariadb, "mariadb")
+}
