@@ -145,7 +145,7 @@ fn successor(shared: &[u8], lost: &[(Op<'static>, LogMark)], history: &mut Histo
 }
 
 #[test]
-fn what_was_taken_back_never_comes_back_under_another_log() {
+fn no_power_loss_revives_a_truncated_log_that_a_new_one_replaces() {
     let (old, to, lost, shared) = parted();
     let (sim, steps, first) = reopened(&old);
     let mut history = old.history.clone();
@@ -171,7 +171,7 @@ fn what_was_taken_back_never_comes_back_under_another_log() {
 }
 
 #[test]
-fn what_was_taken_back_never_comes_back_after_what_came_before_it() {
+fn no_power_loss_revives_a_truncated_log_whose_start_is_resent() {
     let (old, to, lost, _) = parted();
     let all = log_of(&old, to.lsn);
     for again in [1, 2, lost.len() - 1] {

@@ -106,7 +106,7 @@ fn a_mariadb_that_returns_empty_leaves_the_cluster_its_copy() -> Result<()> {
         wait_until("the problem", SOON, || {
             Ok(cluster.wait_site("is_well", false)?["problem"].to_string().contains("keeps its copy"))
         })?;
-        says(cluster, &PROMOTE, 3, "")?;
+        says(cluster, &PROMOTE, 3, "keeps its copy")?;
         cluster.trine_ok(&["promote", "--accept-data-loss", "--yes"])?;
         ensure!(value(cluster, &cluster.writers()?, "select i from t")? == "1");
         Ok(())
