@@ -7,7 +7,7 @@ TRINE_BIN=$(realpath -e "$1")
 export TRINE_BIN TRINE_TEST_STRAIN=
 cd "$(dirname "$0")/.."
 scenarios=(
-    disk_faults:: standby_lost_and_back consensus_leader_lost standby_database_restarted
+    disks::hanging:: standby_lost_and_back consensus_leader_lost standby_database_restarted
     standbys_stop_and_the names_lead_to_the_primary redis_in_a_container_survives
     primary_and_a_standby_lost_is_refused postgres_is_destroyed the_loss_of_all_machines
 )
