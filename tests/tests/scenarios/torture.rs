@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use trine_tests::cluster::trine_version;
+use trine_tests::round::dose;
 use trine_tests::scenario::scenario_with;
 use trine_tests::store::TestStore;
 use trine_tests::torture::faults::{AffectedNodes, Damage, inject, repair};
@@ -76,7 +77,7 @@ fn twenty_faults_lose_nothing() {
 /// I/O errors, a slow disk, a missing mount and lossy links.
 #[test]
 fn bad_hardware_loses_nothing() {
-    torture_hardware(TestedEngine::Postgres, 4);
+    torture_hardware(TestedEngine::Postgres, dose(4, 12));
 }
 
 /// A silent primary, a primary that gets no connection from its peers, and a power cut of all nodes.
@@ -111,12 +112,12 @@ fn changes_that_meet_faults_lose_nothing_and_arrive() {
 
 #[test]
 fn redis_on_a_volume_loses_nothing() {
-    torture_with_restores(TestedEngine::Redis, 385, 8, 7);
+    torture_with_restores(TestedEngine::Redis, 385, dose(8, 12), dose(7, 11));
 }
 
 #[test]
 fn redis_in_containers_loses_nothing() {
-    torture(TestedEngine::RedisDocker, 189, 5, 4);
+    torture(TestedEngine::RedisDocker, 189, dose(5, 8), dose(4, 7));
 }
 
 /// The checks can find a loss. A database that acknowledges commits which no standby has loses these commits,
@@ -213,72 +214,61 @@ fn what_is_lost_on_a_volume_is_found() {
 }
 
 #[test]
-fn redis_loses_nothing_in_longer_runs() {
-    torture_with_restores(TestedEngine::Redis, 385, 12, 11);
-    torture(TestedEngine::RedisDocker, 189, 8, 7);
-}
-
-#[test]
 fn postgres_in_outages_loses_nothing() {
-    torture_outages(TestedEngine::Postgres, 16, HardwareShare::Some);
+    torture_outages(TestedEngine::Postgres, dose(4, 16), HardwareShare::Some);
 }
 
 #[test]
 fn mariadb_in_outages_loses_nothing() {
-    torture_outages(TestedEngine::Mariadb, 8, HardwareShare::Some);
+    torture_outages(TestedEngine::Mariadb, dose(3, 8), HardwareShare::Some);
 }
 
 #[test]
 fn mysql_in_outages_loses_nothing() {
-    torture_outages(TestedEngine::Mysql, 8, HardwareShare::Some);
+    torture_outages(TestedEngine::Mysql, dose(3, 8), HardwareShare::Some);
 }
 
 #[test]
 fn redis_in_outages_loses_nothing() {
-    torture_outages(TestedEngine::Redis, 8, HardwareShare::Some);
-}
-
-#[test]
-fn postgres_on_bad_hardware_loses_nothing() {
-    torture_hardware(TestedEngine::Postgres, 12);
+    torture_outages(TestedEngine::Redis, dose(3, 8), HardwareShare::Some);
 }
 
 #[test]
 fn mariadb_on_bad_hardware_loses_nothing() {
-    torture_hardware(TestedEngine::Mariadb, 12);
+    torture_hardware(TestedEngine::Mariadb, dose(4, 12));
 }
 
 #[test]
 fn mysql_on_bad_hardware_loses_nothing() {
-    torture_hardware(TestedEngine::Mysql, 12);
+    torture_hardware(TestedEngine::Mysql, dose(4, 12));
 }
 
 #[test]
 fn redis_on_bad_hardware_loses_nothing() {
-    torture_hardware(TestedEngine::Redis, 12);
+    torture_hardware(TestedEngine::Redis, dose(4, 12));
 }
 
 #[test]
 fn firebird_on_a_volume_loses_nothing() {
-    torture(TestedEngine::Firebird, 290, 8, 7);
+    torture(TestedEngine::Firebird, 290, dose(5, 8), dose(4, 7));
 }
 
 #[test]
 fn firebird_in_containers_loses_nothing() {
-    torture(TestedEngine::FirebirdDocker, 189, 8, 7);
+    torture(TestedEngine::FirebirdDocker, 189, dose(5, 8), dose(4, 7));
 }
 
 #[test]
 fn sqlite_on_a_volume_loses_nothing() {
-    torture(TestedEngine::Sqlite, 385, 8, 7);
+    torture(TestedEngine::Sqlite, 385, dose(5, 8), dose(4, 7));
 }
 
 #[test]
 fn mariadb_on_a_volume_loses_nothing() {
-    torture(TestedEngine::MariadbVolume, 108, 8, 7);
+    torture(TestedEngine::MariadbVolume, 108, dose(5, 8), dose(4, 7));
 }
 
 #[test]
 fn sqlite_in_containers_loses_nothing() {
-    torture(TestedEngine::SqliteDocker, 189, 8, 7);
+    torture(TestedEngine::SqliteDocker, 189, dose(5, 8), dose(4, 7));
 }

@@ -18,6 +18,7 @@ use trine_tests::figures::measure;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::replica::TestReplica;
 use trine_tests::replica_reads::{ReplicaReads, count_rows};
+use trine_tests::round::dose;
 use trine_tests::store::{S3Server, TestStore, store_status, wait_restorable};
 use trine_tests::wait::seconds_between;
 use trine_tests::{
@@ -170,7 +171,7 @@ impl Memory {
 }
 
 fn a_replica_keeps_its_bound(database: TestDatabase) -> Result<()> {
-    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 30)?);
+    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", dose(30, 600))?);
     let store = TestStore::create("bound")?;
     explained(&mut Cluster::up("bound", &store.options(Options::local().with(database)))?, |cluster| {
         let writer = start_writer(cluster, TABLE, 100)?;
@@ -232,8 +233,9 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
     /// Writes 256 KiB of log. So a backlog in memory would show.
     const BULK: &str = "select pg_logical_emit_message(true, 'test', repeat('x', 262144))";
     let program = S3Server::program()?;
-    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 90)?);
-    let outage = parameter("TRINE_TEST_OUTAGE_SECONDS", seconds / 6)?;
+    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", dose(48, 900))?);
+    // The outage must last longer than a replica may be stale.
+    let outage = parameter("TRINE_TEST_OUTAGE_SECONDS", (seconds / 6).max(15))?;
     let mut store = TestStore::create("faulty")?;
     store.url = FaultyProxy::URL.to_owned();
     let options = store.options(Options::local());
@@ -293,7 +295,7 @@ fn no_fault_of_s3_delays_a_commit_hides_the_lag_or_leaves_a_gap() -> Result<()> 
 
 /// Freezes all processes of the node with this role, while the other nodes go on.
 fn a_node_that_thaws_changes_no_restore(role: &str) -> Result<()> {
-    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 20)?);
+    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", dose(20, 300))?);
     let (store, options) = (TestStore::create("thaw")?, Options::local());
     let report = explained(&mut Cluster::up("thaw", &store.options(options.clone()))?, |cluster| {
         wait_restorable(cluster)?;
@@ -341,7 +343,7 @@ fn change_primaries(cluster: &Cluster, seconds: f64) -> Result<Vec<f64>> {
 }
 
 fn quick_changes_of_the_primary_leave_no_gap(database: TestDatabase) -> Result<()> {
-    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", 20)?);
+    let (_lock, seconds) = (lock_machine()?, parameter("TRINE_TEST_SECONDS", dose(20, 300))?);
     let (store, options) = (TestStore::create("quick")?, Options::local().with(database));
     let report = explained(&mut Cluster::up("quick", &store.options(options.clone()))?, |cluster| {
         wait_restorable(cluster)?;
@@ -374,7 +376,7 @@ fn quick_changes_of_the_primary_leave_no_gap(database: TestDatabase) -> Result<(
 
 /// Each restored cluster ships to a new store, and is the next one to be destroyed.
 fn the_loss_of_all_machines_costs_seconds(database: TestDatabase) -> Result<()> {
-    let (_lock, rounds) = (lock_machine()?, parameter("TRINE_TEST_ROUNDS", 2)?);
+    let (_lock, rounds) = (lock_machine()?, parameter("TRINE_TEST_ROUNDS", dose(2, 10))?);
     let options = Options::local().with(database);
     let mut store = TestStore::create("lost0")?;
     let mut cluster = Cluster::up("lost0", &store.options(options.clone()))?;

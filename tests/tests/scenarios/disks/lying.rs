@@ -11,6 +11,7 @@ use trine_tests::cluster::TestDatabase::{self, Mariadb, Mysql, Postgres};
 use trine_tests::lying_disk::DiskFile::{self, *};
 use trine_tests::lying_disk::{EarlierFiles, LIAR, Lie, LyingDisk, RowLedger, SoundCopies, give_role, judge};
 use trine_tests::machine_lock::lock_machine;
+use trine_tests::round::{dose, turn};
 use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::wait::seconds_between;
 use trine_tests::{Cluster, Options, now_ns, scenario, wait_until};
@@ -52,9 +53,11 @@ fn run(database: TestDatabase, cases: &[LyingDisk]) {
     });
 }
 
-/// Runs the six faults of a file, or the one that `TRINE_TEST_LIE` names.
+/// Runs the six faults of a file in a soak, and one of them in a round. `TRINE_TEST_LIE` chooses one.
 fn run_file(database: TestDatabase, file: DiskFile, is_primary: bool) {
-    let only = std::env::var("TRINE_TEST_LIE").ok().map(|name| Lie::from_str(&name, true).unwrap());
+    let named = std::env::var("TRINE_TEST_LIE").ok().map(|name| Lie::from_str(&name, true).unwrap());
+    let lies = Lie::value_variants();
+    let only = named.or_else(|| dose(Some(lies[turn(lies.len())]), None));
     let mut cases = LyingDisk::all_of(database, is_primary);
     cases.retain(|case| case.file == file && only.is_none_or(|lie| lie == case.lie));
     assert!(!cases.is_empty(), "{database:?} has no {file:?}");
@@ -111,7 +114,7 @@ mod redis {
         applied: Applied);
 }
 
-/// The cases of the gate. No checksum of a database reports the first one of each.
+/// A few cases that never change. No checksum of a database reports the first one of each.
 mod sample {
     use super::*;
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::TestDatabase;
+use trine_tests::round::{dose, turn};
 use trine_tests::{Cluster, Options, Scenario, WriterOptions, now_ns, on_both, scenario_on};
 
 const SOON: Duration = Duration::from_secs(30);
@@ -71,21 +72,24 @@ fn plain(text: &str) -> String {
 }
 
 /// After each of the steps, the other agents finish what the killed agent has begun. When the killed agent is
-/// back, it finds its database, its log and its place in the cluster.
+/// back, it finds its database, its log and its place in the cluster. A round takes every third step.
 fn the_agent_of_each_step_of_a_failover_is_killed(database: TestDatabase) {
     scenario_on(database, "agents", Options::local(), |s| {
         let options =
             WriterOptions { clients: 4, pace_ms: 2, dsn: s.cluster.writers()?, ..Default::default() };
         let writer = s.writer_with(options)?;
         let mut struck = 0;
-        for (words, whose) in STEPS {
+        let stride = dose(3, 1);
+        let first = turn(stride);
+        for (words, whose) in STEPS.into_iter().skip(first).step_by(stride) {
             writer.wait_acked(100)?;
             struck += usize::from(
                 one(s, words, whose).with_context(|| format!("the agent killed at {words:?}, {whose:?}"))?,
             );
         }
-        // The last steps do not happen if the old primary leads again.
-        ensure!(struck >= 6, "only {struck} of {} steps were done", STEPS.len());
+        // The steps after the fifth may not happen if the old primary leads again.
+        let needed = dose((first..5).step_by(stride).count(), 6);
+        ensure!(struck >= needed, "only {struck} steps were done, not {needed}");
         writer.wait_acked(100)
     });
 }

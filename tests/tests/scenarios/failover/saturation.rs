@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
 use trine_tests::namespace::run;
+use trine_tests::round::dose;
 use trine_tests::{Options, postgres, scenario};
 
 #[test]
@@ -19,7 +20,8 @@ fn the_profile_fast_bears_a_saturating_load() {
 fn saturate(profile: &str) {
     let options = Options::network().with_measured_strain().set(&format!("timing.profile={profile}"));
     scenario(&format!("saturation-{profile}"), &options, |s| {
-        let seconds = std::env::var("TRINE_SATURATION_SECONDS").unwrap_or_else(|_| "1200".to_owned());
+        let seconds =
+            std::env::var("TRINE_SATURATION_SECONDS").unwrap_or_else(|_| dose("120", "1200").to_owned());
         let (program, dsn) = (postgres::bin_dir()?.join("pgbench"), s.cluster.writers()?);
         let pgbench = |arguments: &[&str]| {
             run(s.cluster.client_namespace().command(program.as_os_str()).args(arguments).arg(&dsn))

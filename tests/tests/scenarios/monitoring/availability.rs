@@ -100,10 +100,6 @@ fn commits_that_wait_are_counted_by_encrypted_probes(database: TestDatabase) {
             let metrics = cluster.client_namespace().enter(move || get(address, "/metrics"))?;
             Ok(metrics.contains("trine_probe_database_seconds_count"))
         })?;
-        // The rest waits for two reports, and a report is made every 10 s.
-        if !std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") {
-            return Ok(());
-        }
         let session = NodeSession::of(cluster, &cluster.primary()?)?;
         let databases: Vec<u32> =
             standbys.iter().map(|node| cluster.database(node)).collect::<Result<_>>()?;

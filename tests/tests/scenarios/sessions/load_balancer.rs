@@ -10,6 +10,7 @@ use rustix::process::Signal;
 use trine_tests::cluster::Node;
 use trine_tests::haproxy::Haproxy;
 use trine_tests::health_poller::{HealthPoller, contradictions, get};
+use trine_tests::round::dose;
 use trine_tests::{Cluster, Options, WriterOptions, scenario, wait_until};
 
 /// The port of each node to which HAProxy leads: the instance endpoint. If HAProxy chose a standby, nobody
@@ -57,11 +58,6 @@ fn targets(cluster: &Cluster) -> Result<Vec<String>> {
     Ok(names.collect())
 }
 
-/// The number of failovers: more in the profile for long tests.
-fn failovers() -> usize {
-    if std::env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") { 20 } else { 3 }
-}
-
 #[test]
 fn haproxy_with_patronis_configuration_leads_to_the_primary() {
     let configuration = patronis_configuration().unwrap();
@@ -79,7 +75,7 @@ fn haproxy_with_patronis_configuration_leads_to_the_primary() {
         // HAProxy listens on all addresses, also on that of n1.
         let dsn = s.cluster.writer_at(&["n1"])?.replace(":6432", &format!(":{CLIENT_PORT}"));
         let writer = s.writer_with(WriterOptions { dsn, ..WriterOptions::default() })?;
-        for number in 0..failovers() {
+        for number in 0..dose(3_usize, 20) {
             let status = s.cluster.wait_healthy()?;
             let old = status.primary.context("a healthy cluster has a primary")?;
             match number % 3 {

@@ -24,6 +24,7 @@ use trine_tests::{Cluster, Options, scenario, wait_until};
 
 use application::Application;
 use client::{LONG, Received, Session, WRITER, server_of, server_sql};
+use trine_tests::round::dose;
 
 pub(crate) const NODES: [&str; 3] = ["n1", "n2", "n3"];
 pub(crate) const COUNT: &str = "update counter set n = n + 1";
@@ -91,7 +92,8 @@ impl Readers {
     }
 }
 
-fn drivers_see_no_error(database: TestDatabase, switchovers: u64) {
+fn drivers_see_no_error(database: TestDatabase) {
+    let switchovers: u64 = dose(3, 20);
     scenario(&format!("moves-{database:?}"), &Options::network().with(database), |s| {
         let cluster = &s.cluster;
         let mut writer = create_tables(cluster)?;
@@ -127,12 +129,17 @@ fn drivers_see_no_error(database: TestDatabase, switchovers: u64) {
 
 #[test]
 fn postgres_drivers_see_no_error() {
-    drivers_see_no_error(TestDatabase::Postgres, 3);
+    drivers_see_no_error(TestDatabase::Postgres);
 }
 
 #[test]
 fn mariadb_drivers_see_no_error() {
-    drivers_see_no_error(TestDatabase::Mariadb, 3);
+    drivers_see_no_error(TestDatabase::Mariadb);
+}
+
+#[test]
+fn mysql_drivers_see_no_error() {
+    drivers_see_no_error(TestDatabase::Mysql);
 }
 
 /// Runs `changes` while a client of each node notifies, and another one listens.
@@ -262,19 +269,4 @@ fn postgres_sessions_move_or_end_with_a_reason() {
         cluster.trine_ok(&["set", "endpoint.move_sessions=false", "--yes"])?;
         ends_sessions(cluster, &["switchover"]).context("without moves")
     });
-}
-
-#[test]
-fn postgres_drivers_see_no_error() {
-    drivers_see_no_error(TestDatabase::Postgres, 20);
-}
-
-#[test]
-fn mariadb_drivers_see_no_error() {
-    drivers_see_no_error(TestDatabase::Mariadb, 20);
-}
-
-#[test]
-fn mysql_drivers_see_no_error() {
-    drivers_see_no_error(TestDatabase::Mysql, 20);
 }

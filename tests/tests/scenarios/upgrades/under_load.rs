@@ -497,7 +497,7 @@ fn an_older_mariadb_does_not_follow_a_newer_one() -> Result<()> {
 fn the_latest_release_is_upgraded_by_the_steps_that_the_command_names() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let installed = folder.path().join("trine");
-    symlink(crate::upgrades::releases::release(crate::upgrades::releases::LATEST)?, &installed)?;
+    symlink(super::releases::release(super::releases::LATEST)?, &installed)?;
     scenario("new-defaults", &Options { version: Some(installed.clone()), ..Options::network() }, |s| {
         // These clients are on another machine, and use no TLS.
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
