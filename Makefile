@@ -43,67 +43,67 @@ help:
 	@sed -n 's/^# //p' $(firstword $(MAKEFILE_LIST))
 
 demo:
-	@bash scripts/demo.sh
+	@bash scripts/demo/local.sh
 
 demo-down:
 	@"$(or $(TRINE_BIN),$(CARGO_TARGET_DIR)/debug/trine)" local down --dir "$(DIR)" --wipe
 
 demo-restore:
-	@bash scripts/demo-restore.sh
+	@bash scripts/demo/restore.sh
 
 demo-launch:
-	@bash scripts/demo-launch.sh $(PART)
+	@bash scripts/demo/launch.sh $(PART)
 
 demo-kubernetes:
-	@bash scripts/demo-kubernetes.sh
+	@bash scripts/demo/kubernetes.sh
 
 build:
 	cargo build --release -p trine
 
 package:
-	@bash scripts/package.sh $(FORMATS)
+	@bash scripts/build/package.sh $(FORMATS)
 
 docs:
-	@bash scripts/docs.sh
+	@bash scripts/build/docs.sh
 
 lint:
 	cargo fmt --all --check
-	bash scripts/check-style.sh
-	bash scripts/check-dependencies.sh
-	bash scripts/lint.sh
+	bash scripts/lint/style.sh
+	bash scripts/lint/dependencies.sh
+	bash scripts/lint/run.sh
 	cargo clippy --workspace --all-targets -- -D warnings
 	cargo clippy --workspace --test '*' -- -D warnings
 
 check:
 	cargo test --quiet -p trine-formats
 	@$(MAKE) --no-print-directory lint
-	@bash scripts/test-changed.sh
+	@bash scripts/test/changed.sh
 
 test:
-	@bash scripts/test.sh $(ONLY:%='%')
+	@bash scripts/test/run.sh $(ONLY:%='%')
 
 test-all soak:
 ifdef ONLY
 	$(if $(MINUTES)$(PART)$(FRESH),$(error ONLY keeps no record, so it takes no MINUTES, PART or FRESH))
-	@bash scripts/test-tier.sh soak $(ONLY:%='%')
+	@bash scripts/test/tier.sh soak $(ONLY:%='%')
 else
-	@python3 scripts/all_tests.py $(if $(MINUTES),--minutes "$(MINUTES)") \
+	@python3 scripts/test/round.py $(if $(MINUTES),--minutes "$(MINUTES)") \
 		$(if $(filter 1,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") \
 		$(if $(filter soak,$@),--long)
 endif
 
 .PHONY: test-aws
 test-aws:
-	@bash scripts/as-root.sh bash deploy/aws/tests/run.sh
+	@bash scripts/hosts/as-root.sh bash deploy/aws/tests/run.sh
 
 fuzz:
-	@bash scripts/fuzz.sh $(TARGETS)
+	@bash scripts/test/fuzz.sh $(TARGETS)
 
 bench:
 	@bash scripts/bench.sh
 
 torture:
-	@bash scripts/torture.sh --engine "$(ENGINE)" --seed "$(or $(SEED),1)" \
+	@bash scripts/test/torture.sh --engine "$(ENGINE)" --seed "$(or $(SEED),1)" \
 		--faults "$(or $(FAULTS),100)" --restores "$(or $(RESTORES),50)" $(if $(RECORD),--record)
 
 model:

@@ -8,22 +8,21 @@ cd "$(dirname "$0")/.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
 export CARGO_TARGET_DIR
 bash scripts/install.sh bench
-bash scripts/mysql-for-tests.sh || echo "NOT MEASURED: MySQL, because it is not available here"
+bash scripts/install.sh mysql >/dev/null || echo "NOT MEASURED: MySQL, because it is not available here"
 cargo build --profile "${PROFILE:=dist}" -p trine -p trine-bench -p trine-tests
 if [[ ${1:-} =~ ^(day|crowd|reads)$ ]]; then
-    for version in 17 18; do bash scripts/postgres-for-tests.sh "$version"; done
-    bash scripts/drivers-for-tests.sh
-    exec bash scripts/as-root.sh unshare -n /var/cache/trine-drivers/bin/python "bench/$1.py" \
+    bash scripts/install.sh postgresql-17 postgresql-18 drivers >/dev/null
+    exec bash scripts/hosts/as-root.sh unshare -n /var/cache/trine-drivers/bin/python "bench/$1.py" \
         "$CARGO_TARGET_DIR/$PROFILE/trine" "${@:2}"
 fi
 if [ "${1:-patroni}" = patroni ]; then
-    bash scripts/as-root.sh bash bench/patroni.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/hosts/as-root.sh bash bench/patroni.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-store}" = store ]; then
-    bash scripts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
-    bash scripts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
-    bash scripts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/hosts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/hosts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    bash scripts/hosts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-scenarios}" = scenarios ]; then
@@ -31,8 +30,8 @@ if [ "${1:-scenarios}" = scenarios ]; then
     [ $# -eq 0 ] || exit 0
 fi
 if [ $# -eq 0 ]; then
-    TRINE_BIN=$CARGO_TARGET_DIR/$PROFILE/trine bash scripts/console.sh --first-paint ||
+    TRINE_BIN=$CARGO_TARGET_DIR/$PROFILE/trine bash scripts/build/console.sh --first-paint ||
         echo "NOT MEASURED: the first paint of the web console"
     set -- all
 fi
-exec bash scripts/as-root.sh "$CARGO_TARGET_DIR/$PROFILE/trine-bench" "$@"
+exec bash scripts/hosts/as-root.sh "$CARGO_TARGET_DIR/$PROFILE/trine-bench" "$@"

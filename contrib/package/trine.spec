@@ -1,4 +1,4 @@
-# scripts/package.sh defines trine_version, and trine_root with the finished files.
+# scripts/build/package.sh defines trine_version, and trine_root with the finished files.
 %global __os_install_post %{nil}
 %global _build_id_links none
 %global _binary_payload w6.gzdio

@@ -2,7 +2,7 @@
 # Builds all packages, compares their files, and runs a cluster of the image. TRINE_BIN names the program.
 set -euxo pipefail
 cd "$(dirname "$0")/../.."
-DOCKER_HOST=unix://$(bash scripts/docker-for-tests.sh)
+DOCKER_HOST=unix://$(bash scripts/hosts/docker.sh)
 export DOCKER_HOST
 work=$(mktemp -d "${TRINE_TEST_DIR:-/var/tmp}/trine-formats.XXXXXX")
 name=${work##*/}

@@ -5,12 +5,12 @@
 set -Eeuo pipefail
 cd "$(dirname "$0")/../.."
 work=$(mktemp -d "${TRINE_TEST_DIR:-/var/tmp}/package.XXXXXX")
-trap 'bash scripts/machines.sh down "$work/m" || true; rm -rf "$work"' EXIT
+trap 'bash scripts/hosts/machines.sh down "$work/m" || true; rm -rf "$work"' EXIT
 trap 'echo "FAILED in line $LINENO"; on 1 sudo journalctl -u trine -n 40 >&2' ERR
 
 on() {
     echo "[$SECONDS s] m$1\$ ${*:2}" >&2
-    timeout 300 bash scripts/machines.sh on "$work/m" "$1" "set -eo pipefail; ${*:2}" </dev/null
+    timeout 300 bash scripts/hosts/machines.sh on "$work/m" "$1" "set -eo pipefail; ${*:2}" </dev/null
 }
 on_each() { for n in 1 2 3; do on "$n" "$@" || return; done; }
 
@@ -32,11 +32,11 @@ agents() { on_each systemctl show trine -p MainPID -p ActiveState; }
 checksums() { on_each 'sudo tar -C /var/lib/trine --sort=name --warning=no-file-ignored -c . | cksum'; }
 
 export DPKG_DEB_COMPRESSOR_TYPE=none
-DIST=$work bash scripts/package.sh deb
+DIST=$work bash scripts/build/package.sh deb
 dpkg-deb --raw-extract "$work"/trine_*.deb "$work/next"
 sed -i '/^Version:/s/$/+next/' "$work/next/DEBIAN/control"
 dpkg-deb --build "$work/next" "$work/next.deb"
-bash scripts/machines.sh up "$work/m" "$work"/*.deb
+bash scripts/hosts/machines.sh up "$work/m" "$work"/*.deb
 rm -r "$work/next" "$work"/*.deb
 
 echo '==> The page'

@@ -91,7 +91,7 @@ class Launch(unittest.TestCase):
         nodes = [{"name": n, "state": s, "writable": n == primary, **voter} for n, s in states.items()]
         self.put("status", json.dumps({"primary": primary, "nodes": nodes}))
 
-    @unittest.skipUnless(os.environ.get("WITH_CLOUD_INIT"), "needs root and scripts/cloud-init-for-tests.sh")
+    @unittest.skipUnless(os.environ.get("WITH_CLOUD_INIT"), "needs root and scripts/install.sh cloud-init")
     def test_cloud_init_accepts_each_role(self) -> None:
         python = ["unshare", "-n" if os.geteuid() == 0 else "-rn", str(CLOUD_INIT / "bin/python")]
         for role in (["solo"], ["replica"], ["node", "--node=n1", *MEMBERS]):

@@ -1,7 +1,7 @@
 //! The files of the web console. The API serves them to everybody, so they contain no data of a cluster.
 //!
-//! `scripts/console.sh` builds them from `web/`. The built files are in the repository, so that trine can be
-//! built without Node.js.
+//! `scripts/build/console.sh` builds them from `web/`. The built files are in the repository, so that trine
+//! can be built without Node.js.
 
 /// A file of the console.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
 // Measures how soon the console of a real cluster appears. Each visit begins with an empty cache.
 //
-// Usage: scripts/console.sh --first-paint
+// Usage: scripts/build/console.sh --first-paint
 
 import { launch } from "./tests/browser.mjs";
 import { consoleOf, settled } from "./tests/local-cluster.mjs";

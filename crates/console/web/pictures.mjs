@@ -1,6 +1,6 @@
 // Takes the pictures of the manual on a real cluster, which loses its primary under load.
 //
-// Usage: scripts/console.sh --pictures
+// Usage: scripts/build/console.sh --pictures
 
 import { setTimeout } from "node:timers/promises";
 

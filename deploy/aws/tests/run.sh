@@ -12,7 +12,7 @@ if ! command -v moto_server >/dev/null || ! command -v aws >/dev/null; then
     "$tools/bin/pip" install --quiet 'moto[server]==5.2.1' awscli
     PATH=$tools/bin:$PATH
 fi
-terraform=$(bash scripts/conda-tool.sh terraform 1)
+terraform=$(bash scripts/install.sh terraform)
 PATH=${terraform%/*}:$PATH
 # Otherwise each example downloads the provider, from a registry that a build machine may not reach.
 plugins=()

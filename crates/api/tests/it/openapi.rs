@@ -21,7 +21,10 @@ async fn the_manual_has_the_description_that_is_served() {
         fs::write(FILE, format!("{served:#}\n")).unwrap();
     }
     let kept: Value = serde_json::from_slice(&fs::read(FILE).unwrap()).unwrap();
-    assert!(kept == served, "docs/openapi.json is old: set TRINE_WRITE_TEXTS=1, then run scripts/console.sh");
+    assert!(
+        kept == served,
+        "docs/openapi.json is old: set TRINE_WRITE_TEXTS=1, then run scripts/build/console.sh"
+    );
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-// The real cluster that scripts/console.sh has started.
+// The real cluster that scripts/build/console.sh has started.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
@@ -9,7 +9,7 @@ import { promisify } from "node:util";
 import { PATIENCE_MS } from "./target.mjs";
 
 const { TRINE_BIN, CONSOLE_CLUSTER_DIR: DIR, CONSOLE_CLUSTER_PORT: PORT } = process.env;
-if (!TRINE_BIN || !DIR || !PORT) throw new Error("there is no cluster: use scripts/console.sh");
+if (!TRINE_BIN || !DIR || !PORT) throw new Error("there is no cluster: use scripts/build/console.sh");
 
 // After a signal, the script removes the cluster. No test may go on and start a node again.
 for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => process.exit(130));

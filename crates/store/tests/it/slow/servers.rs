@@ -1,4 +1,4 @@
-//! The store on real servers. `scripts/s3-for-tests.sh` installs them.
+//! The store on real servers. `scripts/install.sh` installs them.
 //!
 //! The credentials come from variables, and a test can't set its own. So each test starts its server, and
 //! then runs itself again in a process with these variables.
@@ -117,7 +117,7 @@ fn with_server(name: &str, url: &str) -> Option<StoreUrl> {
     if let Ok(url) = std::env::var(URL) {
         return Some(url.parse().unwrap());
     }
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/s3-for-tests.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scripts/install.sh");
     let installed = Command::new("bash").arg(script).arg(name).output().unwrap();
     assert!(installed.status.success(), "{}", String::from_utf8_lossy(&installed.stderr));
     let dir = tempfile::tempdir().unwrap();

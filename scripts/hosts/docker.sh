@@ -3,8 +3,8 @@
 # makes images from this machine's Redis, Python and (if installed) Firebird, without a registry. If no daemon
 # can run here, the script fails and says why.
 #
-# A daemon that the script has started keeps running for the next tests. `docker-for-tests.sh down` stops this
-# daemon. TRINE_TEST_DOCKER names a socket to try first, for example /run/podman/podman.sock.
+# A daemon that the script has started keeps running for the next tests. `docker.sh down` stops this daemon.
+# TRINE_TEST_DOCKER names a socket to try first, for example /run/podman/podman.sock.
 set -euo pipefail
 die() { printf '%s\n' "$*" >&2; exit 1; }
 

@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # Tries the chart with PostgreSQL on a kubelet of its own, in what comes after the installation.
-# Usage: test-chart.sh [rollouts] [secrets] [volumes] [sources]     (default: all)
-# It takes TRINE_BIN and ARCHIVE as demo-kubernetes.sh does. OLD_ARCHIVE is an image of the latest release.
+# Usage: test/chart.sh [rollouts] [secrets] [volumes] [sources]     (default: all)
+# It takes TRINE_BIN and ARCHIVE as demo/kubernetes.sh does. OLD_ARCHIVE is an image of the latest release.
 set -Eeuo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 unset CONTEXT ENGINE
 export PACKAGES=postgresql-17-pgvector
-# shellcheck source=scripts/demo-kubernetes/common.sh
-. scripts/demo-kubernetes/common.sh
+# shellcheck source=scripts/demo/kubernetes/common.sh
+. scripts/demo/kubernetes/common.sh
 released=bc26509f store=file:///mnt/store/backups
 
 equal() { [ "$1" = "$2" ] || die "expected '$2', found '$1'"; }
@@ -16,7 +16,7 @@ key() { kubectl get secret "$1" -o json | jq -r --arg key "$2" '.data[$key] | @b
 admin() { kubectl exec -i "$(status .primary)" -- trine sql -- -XAtq -v ON_ERROR_STOP=1 -d app <<<"$1"; }
 install() { helm install "$1" $chart "${values[@]}" --timeout 10m "${@:2}"; }
 logged() { kubectl logs --tail 500 "${@:2}" | grep "$1"; }
-on_kubelet() { bash scripts/kubernetes.sh enter $own "$@"; }
+on_kubelet() { bash scripts/hosts/kubernetes.sh enter $own "$@"; }
 
 # Usage: refused WORDS COMMAND…
 refused() {
@@ -87,10 +87,11 @@ without_name_server() {
 rollouts() {
     git archive $released $chart | tar -xC "$work"
     if [ -z "${OLD_ARCHIVE:-}" ]; then
-        bash scripts/previous-version.sh --build-latest
-        TRINE_BIN=$(bash scripts/previous-version.sh $released) DIST=$work/old bash scripts/package.sh oci
+        bash scripts/build/previous-version.sh --build-latest
+        TRINE_BIN=$(bash scripts/build/previous-version.sh $released) DIST=$work/old \
+            bash scripts/build/package.sh oci
     fi
-    bash scripts/kubernetes.sh load $own "${OLD_ARCHIVE:-$(echo "$work"/old/*.oci.tar)}" old
+    bash scripts/hosts/kubernetes.sh load $own "${OLD_ARCHIVE:-$(echo "$work"/old/*.oci.tar)}" old
     helm install db "$work/$chart" --set image.repository=localhost/old,image.tag=own --wait
     start_clients
     refused 'older than the chart' upgrade
@@ -176,7 +177,7 @@ volumes() {
 }
 
 sources() {
-    sed '1,/^---/d' scripts/demo-kubernetes/client.yaml | kubectl apply -f -
+    sed '1,/^---/d' scripts/demo/kubernetes/client.yaml | kubectl apply -f -
     install db --set "store.claim=store,store.url=$store-2,settings.engine.parameters.wal_level=logical"
     start_clients
     admin "create extension vector; create role mover login replication password 'of-the-mover' in role app"

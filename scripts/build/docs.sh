@@ -4,8 +4,8 @@
 #
 # Exit code 3: mdBook is missing, and can't be installed.
 set -euo pipefail
-site=$(realpath -m "${1:-$(dirname "$0")/../target/manual}")
-cd "$(dirname "$0")/.."
+site=$(realpath -m "${1:-$(dirname "$0")/../../target/manual}")
+cd "$(dirname "$0")/../.."
 
 # mdBook silently leaves out the pages that the summary does not name.
 unlisted=$(cd docs && find . -name '*.md' ! -name SUMMARY.md -printf '%P\n' | sort |
@@ -15,6 +15,6 @@ if [ -n "$unlisted" ]; then
     exit 1
 fi
 
-mdbook=$(bash scripts/conda-tool.sh mdbook 0.5)
+mdbook=$(bash scripts/install.sh mdbook)
 MDBOOK_LOG=warn "$mdbook" build --dest-dir "$site"
 echo "The manual is in $site/index.html"

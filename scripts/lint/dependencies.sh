@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
 # Checks the dependencies' licences, sources and known defects against deny.toml.
-# Usage: check-dependencies.sh [--install]
+# Usage: lint/dependencies.sh [--install]
 #
 # --install gets cargo-deny from conda-forge if the machine has micromamba. Otherwise the script compiles
 # cargo-deny, which takes some minutes.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 tools=${XDG_CACHE_HOME:-$HOME/.cache}/trine/cargo-deny
 PATH=$PATH:$tools/bin
 

@@ -10,7 +10,7 @@
 # The cluster runs the program $TRINE_BIN. Without this variable, the script builds trine.
 set -euo pipefail
 [ -z "${TRINE_BIN:-}" ] || TRINE_BIN=$(realpath -e "$TRINE_BIN")
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Starts a cluster with these options, on ports that no demo uses and that the kernel gives to no client.
 start_cluster() {
@@ -45,7 +45,7 @@ case "${1:-}" in
 --test | --first-paint | --pictures)
     bash scripts/install.sh console postgres
     if [ -z "${TRINE_BIN:-}" ]; then
-        # The same build as in test.sh.
+        # The same build as in test/run.sh.
         cargo build --workspace --bin trine
         TRINE_BIN=$(realpath "${CARGO_TARGET_DIR:-target}/debug/trine")
     fi
@@ -74,7 +74,7 @@ trap 'exit 130' INT TERM HUP
 chmod 755 "$work"
 npm run --silent build -- "$work/dist"
 if ! diff -rq "$work/dist" ../dist; then
-    echo "error: the files in crates/console/dist are not those of its sources: run scripts/console.sh" >&2
+    echo "error: crates/console/dist does not match its sources: run scripts/build/console.sh" >&2
     exit 1
 fi
 if [ "$1" = --test ]; then

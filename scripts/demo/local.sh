@@ -2,10 +2,10 @@
 # Starts a cluster of three nodes on this machine. Under load, it switches over, and then kills the primary.
 # The last line of the output is a link to the web console.
 #
-# ENGINE chooses the database: postgres (the default), mariadb, mysql (from scripts/mysql-for-tests.sh), or
-# redis (on a replicated volume). With TRINE_BIN, the demo runs this program, and builds nothing.
+# ENGINE chooses the database: postgres (the default), mariadb, mysql, or redis (on a replicated volume).
+# With TRINE_BIN, the demo runs this program, and builds nothing.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 : "${ENGINE:=postgres}"
 case "$ENGINE" in
     postgres) up=(); : "${DIR:=/var/tmp/trine-demo}" ;;
@@ -23,8 +23,7 @@ say() { printf '\n==> %s\n' "$*"; }
 
 trine=${TRINE_BIN:-$CARGO_TARGET_DIR/debug/trine}
 if [ -z "${TRINE_BIN:-}" ]; then
-    bash scripts/install.sh "$ENGINE"
-    if [ "$ENGINE" = mysql ]; then bash scripts/mysql-for-tests.sh; fi
+    bash scripts/install.sh "$ENGINE" >/dev/null
     say "Building"
     # With the features of the whole workspace, `make test` goes on with this build.
     cargo build --workspace --bin trine

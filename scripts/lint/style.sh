@@ -2,7 +2,7 @@
 # Refuses two public types with the same name in the workspace (docs/glossary.md: each term has one meaning),
 # lines of more than 110 columns, and broken links.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 # mawk always counts bytes. So each awk counts bytes here, and leaves out the continuation bytes of UTF-8.
 export LC_ALL=C
 width='function width(line) { gsub(/[\200-\277]/, "", line); return length(line) }'
@@ -36,7 +36,7 @@ if [ -n "$long" ]; then
     exit 1
 fi
 
-python3 scripts/check-links.py
+python3 scripts/lint/links.py
 
 # The program that the unit starts need not be installed here.
 if command -v systemd-analyze >/dev/null; then

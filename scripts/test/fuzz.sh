@@ -6,7 +6,7 @@
 # this input, and prints its path and the command that runs it again. KEEP=1 adds the inputs that reach more
 # code to fuzz/corpus.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 bash scripts/install.sh fuzz
 work=${CARGO_TARGET_DIR:-$PWD/target}/fuzz
 host=$(rustc -vV | sed -n 's/^host: //p')

@@ -11,8 +11,8 @@
 set -euo pipefail
 umask 022
 program=${TRINE_BIN:+$(realpath -e "$TRINE_BIN")}
-dist=$(realpath -m "${DIST:-$(dirname "$0")/../dist}")
-cd "$(dirname "$0")/.."
+dist=$(realpath -m "${DIST:-$(dirname "$0")/../../dist}")
+cd "$(dirname "$0")/../.."
 [ $# -gt 0 ] || set -- deb rpm tar oci
 for format in "$@"; do
     case $format in

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
 # Lints the chart, validates its objects against Kubernetes's schemas, and checks that it refuses mistakes.
-# lint.sh runs it, after it has installed the tools of Python. Exit code 3: helm is not available.
+# run.sh runs it, after it has installed the tools of Python. Exit code 3: helm is not available.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-helm=$(bash scripts/conda-tool.sh helm 4 kubernetes-helm)
+cd "$(dirname "$0")/../.."
+helm=$(bash scripts/install.sh helm)
 chart=deploy/helm/trine objects=$(mktemp --suffix .yaml) parent=$(mktemp -d)
 trap 'rm -rf "$objects" "$parent"' EXIT
 die() { echo "error: $*" >&2; exit 1; }

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Runs the unit tests of the crates that differ from a commit.
-# Usage: test-changed.sh [COMMIT]    (default: the commit where the branch left origin/main, or else HEAD)
+# Usage: test/changed.sh [COMMIT]    (default: the commit where the branch left origin/main, or else HEAD)
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 base=${1:-$(git merge-base HEAD origin/main 2>/dev/null || git rev-parse HEAD)}
 mapfile -t folders < <({ git diff --name-only "$base"; git ls-files --others --exclude-standard; } |
     sed -nE 's#^(crates/[^/]+|sim|tests|bench)/.*\.(rs|toml)$#\1#p' | sort -u)

@@ -19,7 +19,7 @@ prepare() {
     image=/var/cache/trine-machine${1:+-cloud}
     [ $# = 0 ] ||
         packages=cloud-init,curl,jq,e2fsprogs,docker.io,docker-registry,apache2-utils,dnsmasq,haproxy
-    bash "$(dirname "$0")/install.sh" machines
+    bash "$(dirname "$0")/../install.sh" machines
     [ ! -e "$image/complete" ] || return 0
     rm -rf --one-file-system "$image"
     # With this machine's release, the C library suits a program that was built here.

@@ -8,9 +8,9 @@
 #   CONTEXT    a cluster of kubectl, instead of a kubelet in namespaces. It gets the namespace trine-demo, and
 #              needs the image IMAGE (NAME:TAG), and volumes that three pods can share
 set -Eeuo pipefail
-cd "$(dirname "$0")/.."
-# shellcheck source=scripts/demo-kubernetes/common.sh
-. scripts/demo-kubernetes/common.sh
+cd "$(dirname "$0")/../.."
+# shellcheck source=scripts/demo/kubernetes/common.sh
+. scripts/demo/kubernetes/common.sh
 
 throttled() {
     kubectl exec "$(status .primary)" -- sh -c 'cd /sys/fs/cgroup; cat cpu.stat */cpu.stat || true' \

@@ -3,7 +3,7 @@
 # lint/exempt.txt are older than this check, and are left out. A tool is installed when a file needs it.
 # Also lints the workflows and the chart, and builds the manual.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 # Sets `files` to the new files with these patterns, and `sources` to those that are not tests.
 select_new() {
@@ -55,9 +55,9 @@ with_conda_tool() {
         failed=1
     fi
 }
-with_conda_tool "the chart" bash scripts/check-chart.sh
-with_conda_tool "the manual" bash scripts/docs.sh
+with_conda_tool "the chart" bash scripts/lint/chart.sh
+with_conda_tool "the manual" bash scripts/build/docs.sh
 # shellcheck disable=SC2016 # The inner shell expands the variable.
 with_conda_tool "the workflows" bash -c \
-    'actionlint=$(bash scripts/conda-tool.sh actionlint 1.7) || exit; "$actionlint" || exit 1'
+    'actionlint=$(bash scripts/install.sh actionlint) || exit; "$actionlint" || exit 1'
 exit "$failed"

@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
 # Launches fresh machines from `trine user-data`, destroys them under load, and launches the next ones from
 # the same user data. Fails if more is lost than promised. Needs root, and removes everything at the end.
-# Usage: demo-launch.sh [solo] [nodes] | repairs     (default: solo nodes)
+# Usage: demo/launch.sh [solo] [nodes] | repairs     (default: solo nodes)
 #
 #   SIZE_MB    the data of the group of one (default: 1000)
 #   TRINE_BIN  the program to pack (default: a new release build)
 #
-# This script plays the autoscaling group. demo-launch/provider has the programs that the machines call.
+# This script plays the autoscaling group. launch/provider has the programs that the machines call.
 set -Eeuo pipefail
 umask 022
 trine=${TRINE_BIN:+$(realpath -e "$TRINE_BIN")} size_mb=${SIZE_MB:-1000}
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 say() { printf '\n==> [%s s] %s\n' "$SECONDS" "$*"; }
 die() { echo "error: $*" >&2; exit 1; }
 now_ms() { date +%s%3N; }
@@ -18,7 +18,7 @@ seconds() { printf '%d.%d s' $(($1 / 1000)) $(($1 % 1000 / 100)); }
 aim() { if (($1 <= $2 * 1000)); then echo "aim $2 s: met"; else echo "aim $2 s: MISSED"; fi; }
 result() { printf '%s\n' "$@" | tee -a "$work/results"; }
 
-machines() { bash scripts/machines.sh "$1" "$work/m" "${@:2}" </dev/null; }
+machines() { bash scripts/hosts/machines.sh "$1" "$work/m" "${@:2}" </dev/null; }
 on() { machines on "$1" "cd / && sudo $(printf '%q ' "${@:2}")"; }
 sql() { on 0 psql -XAtq "$1" -c "$2"; }
 has_logged() { on "$1" journalctl --quiet -o cat -u "$2" -n 1 --grep "$3"; }
@@ -282,12 +282,12 @@ trap 'die "line $LINENO of $0 has failed"' ERR
 
 say "The package, and the machines' image, which takes some minutes the first time"
 bash scripts/install.sh jq
-TRINE_BIN=$trine DIST=$work DPKG_DEB_COMPRESSOR_TYPE=none bash scripts/package.sh deb
+TRINE_BIN=$trine DIST=$work DPKG_DEB_COMPRESSOR_TYPE=none bash scripts/build/package.sh deb
 : "${trine:=${CARGO_TARGET_DIR:-target}/release/trine}"
 read -r checksum _ <"$work/SHA256SUMS"
-machines launch 0 scripts/demo-launch/services.sh
+machines launch 0 scripts/demo/launch/services.sh
 mkdir -p "$cloud"/{downloads,instances,secrets,store,volumes}
-cp -r scripts/demo-launch/. "$cloud"
+cp -r scripts/demo/launch/. "$cloud"
 mv "$work"/trine_*.deb "$cloud/downloads/trine.deb"
 await on 0 systemctl --quiet is-active haproxy
 

@@ -1,10 +1,10 @@
 # shellcheck shell=bash disable=SC2034,SC2119,SC2120
-# The Kubernetes, the clients and the checks of demo-kubernetes.sh and test-chart.sh.
+# The Kubernetes, the clients and the checks of demo/kubernetes.sh and test/chart.sh.
 engine=${ENGINE:-postgres} work=$(mktemp -d) own=/var/tmp/trine-kubernetes-$$ chart=deploy/helm/trine
 say() { printf '\n==> [%s s] %s\n' "$SECONDS" "$*"; }
 die() { echo "error: $*" >&2; exit 1; }
 result() { echo "$*" | tee -a "$work/results"; }
-helm_program=$(bash scripts/conda-tool.sh helm 4 kubernetes-helm) through=() has_namespace=''
+helm_program=$(bash scripts/install.sh helm) through=() has_namespace=''
 helm() { "${through[@]}" "$helm_program" --kube-context "${CONTEXT:-own}" -n trine-demo "$@"; }
 kubectl() { "${through[@]}" env kubectl --context "${CONTEXT:-own}" -n trine-demo "$@"; }
 
@@ -15,7 +15,7 @@ clean_up() {
         kubectl logs -l app.kubernetes.io/name --all-containers --prefix --tail 12 || true
     fi
     if [ -z "${CONTEXT:-}" ]; then
-        bash scripts/kubernetes.sh down $own
+        bash scripts/hosts/kubernetes.sh down $own
     elif [ -n "$has_namespace" ]; then
         kubectl delete namespace trine-demo
     fi
@@ -84,19 +84,19 @@ start_kubernetes() {
     trap clean_up EXIT
     if [ -z "${CONTEXT:-}" ]; then
         say "An image, and a Kubernetes of one node"
-        [ -n "${ARCHIVE:-}" ] || DIST=$work ENGINE=$engine bash scripts/package.sh oci
-        bash scripts/kubernetes.sh up $own "${ARCHIVE:-$(echo "$work"/*.oci.tar)}"
+        [ -n "${ARCHIVE:-}" ] || DIST=$work ENGINE=$engine bash scripts/build/package.sh oci
+        bash scripts/hosts/kubernetes.sh up $own "${ARCHIVE:-$(echo "$work"/*.oci.tar)}"
         IMAGE=localhost/own:own
-        through=(bash scripts/kubernetes.sh run "$own")
+        through=(bash scripts/hosts/kubernetes.sh run "$own")
     fi
     values=(--set "engine=$engine,spread=preferred,image.repository=${IMAGE%:*},image.tag=${IMAGE##*:}")
     kubectl create namespace trine-demo
     has_namespace=1
     kubectl label namespace trine-demo pod-security.kubernetes.io/enforce=restricted
-    kubectl create configmap scripts --from-file scripts/demo-kubernetes/client.sh
+    kubectl create configmap scripts --from-file scripts/demo/kubernetes/client.sh
 }
 
 start_clients() {
-    sed "s|IMAGE|$IMAGE|" scripts/demo-kubernetes/client.yaml | kubectl apply -f -
+    sed "s|IMAGE|$IMAGE|" scripts/demo/kubernetes/client.yaml | kubectl apply -f -
     await all_write 0
 }

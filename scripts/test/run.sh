@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
 # Runs the tests that any user can run, and those of the crates for which this user has the privileges.
-# Usage: test.sh [PARTS OF THE TESTS' NAMES]
-#        test.sh --tier TIER …    (see test-tier.sh)
+# Usage: test/run.sh [PARTS OF THE TESTS' NAMES]
 set -euo pipefail
-cd "$(dirname "$0")/.."
-[ "${1:-}" != --tier ] || exec bash scripts/test-tier.sh "${@:2}"
+cd "$(dirname "$0")/../.."
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*"; }
 # A user's PATH often lacks the databases' servers.
 PATH=$PATH:/usr/sbin:/sbin

@@ -7,7 +7,7 @@
 #
 # Build the tests first: the releases then reuse their compiled dependencies.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 releases=(7c52d83 33c4ff34 27dc21af 761889ee bc26509f)
 cache=${TRINE_PREVIOUS:-/var/cache/trine-previous}
@@ -67,6 +67,6 @@ if [[ ${1:?usage: previous-version.sh RELEASE | --build | --build-latest} = --bu
 elif [ -x "$cache/$1/trine" ]; then
     echo "$cache/$1/trine"
 else
-    echo "the release $1 is not built here: run scripts/previous-version.sh --build" >&2
+    echo "the release $1 is not built here: run scripts/build/previous-version.sh --build" >&2
     exit 3
 fi

@@ -2,7 +2,7 @@
 # Starts a cluster with a store, writes to it, destroys all three nodes with their disks, and restores a
 # chosen moment from the store. Compares the rows. Removes everything at the end.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 : "${CARGO_TARGET_DIR:=$PWD/target}"
 export CARGO_TARGET_DIR
 say() { printf '\n==> %s\n' "$*"; }

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The clients of demo-kubernetes.sh. The variables are the keys of the application's Secret.
+# The clients of demo/kubernetes.sh. The variables are the keys of the application's Secret.
 # Usage: client.sh write | load SECONDS | sql STATEMENT [HOST PASSWORD]
 # shellcheck disable=SC2154
 set -uo pipefail

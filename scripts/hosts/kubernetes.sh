@@ -22,7 +22,7 @@ await() {
 
 up() {
     [ "$(stat -fc %T /sys/fs/cgroup)" = tmpfs ] || die "this needs cgroup v1: name a cluster with CONTEXT"
-    bash "${self%/*}/install.sh" kubernetes
+    bash "${self%/*}/../install.sh" kubernetes
     [ -x $tools/bin/kubelet ] ||
         micromamba create -qy -p $tools -c conda-forge kubernetes-{server,node,client}=1.34 coredns
     mkdir "$work" "$work"/{lib,log,cni,image} "$work"/volume-{own-{1..60},memory-{1..3}}
