@@ -379,13 +379,18 @@ impl Switch {
     /// # Errors
     /// iptables refuses.
     pub fn dropped_packets(&self) -> Result<u64> {
-        let mut dropped = 0;
+        Ok(self.drop_counters()?.iter().flatten().sum())
+    }
+
+    /// For each machine, the packets that each of its rules has dropped or rejected, the oldest rule first.
+    pub(crate) fn drop_counters(&self) -> Result<Vec<Vec<u64>>> {
+        let mut counters = Vec::new();
         for (namespace, _) in self.machines.values() {
             let rules = run(namespace.command("iptables".as_ref()).args(["-w", "-nvxL", "INPUT"]))?;
-            let rules = rules.lines().filter(|rule| rule.contains("DROP"));
-            dropped += rules.filter_map(|r| r.split_whitespace().next()?.parse::<u64>().ok()).sum::<u64>();
+            let rules = rules.lines().filter(|rule| rule.contains("DROP") || rule.contains("REJECT"));
+            counters.push(rules.filter_map(|r| r.split_whitespace().next()?.parse::<u64>().ok()).collect());
         }
-        Ok(dropped)
+        Ok(counters)
     }
 
     /// Delays all packets that the machine sends or receives, as [`Self::delay_between`] does.

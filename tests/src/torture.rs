@@ -7,11 +7,13 @@
 //! test. [`report`] and [`chart`] show the results. Only a few parts depend on the kind of database:
 //! [`engine`] lists the databases, [`session`] says how each of them is asked, and [`verify`] runs the
 //! database's own check of its data. If the cluster has a store, the run ends with [`restores`].
+//! [`effects`] proves that the faults have hurt.
 
 mod applications;
 mod changes;
 pub mod chart;
 pub mod commands;
+pub mod effects;
 pub mod engine;
 pub mod faults;
 pub mod foreign_replica;

@@ -24,7 +24,8 @@ use trine_tests::torture::{
 /// any command. The answers that the clients received are checked exactly: no acknowledged write is lost, no
 /// read is stale, the three copies are equal. The seed decides which faults happen, on which nodes, in which
 /// order and for how long. Real processes and real time do the rest, so two runs with the same seed can find
-/// different problems.
+/// different problems. Each planned kind of fault must be seen to take effect: a kind that has not is
+/// repeated alone after the plan, and fails the run if it still does nothing.
 ///
 /// Needs root, the database, iproute2 and iptables. Exit code 0: all checks passed. Exit code 1: a check
 /// failed, and the output says which.
@@ -133,7 +134,7 @@ fn torture(arguments: &Arguments, limits: RunLimits<'_>) {
                 run(&s.cluster, arguments.engine, arguments.seed, limits, |line| eprintln!("{line}"));
             println!("{}", report::markdown(&record));
             if let Some(out) = &arguments.out {
-                keep(&record, out)?;
+                keep(&record, s.cluster.dir(), out)?;
             }
             anyhow::ensure!(record.wrong.is_empty(), "seed {}: {}", record.seed, record.wrong.join("\n"));
             Ok(())
@@ -149,7 +150,7 @@ fn torture(arguments: &Arguments, limits: RunLimits<'_>) {
 }
 
 /// Writes the table, the chart and the numbers. The day and the seed are part of the file names.
-fn keep(record: &TortureRecord, out: &Path) -> Result<()> {
+fn keep(record: &TortureRecord, cluster_dir: &Path, out: &Path) -> Result<()> {
     let day = record.began.split(' ').next().unwrap_or("undated");
     let engine = if record.engine == TestedEngine::Postgres {
         String::new()
@@ -161,9 +162,11 @@ fn keep(record: &TortureRecord, out: &Path) -> Result<()> {
         let path = path(extension);
         fs::write(&path, text).with_context(|| format!("writing {}", path.display()))
     };
-    write("md", report::markdown(record))?;
+    let public =
+        |text: String| report::without_paths(&text.replace(&format!("{}/", cluster_dir.display()), ""));
+    write("md", public(report::markdown(record)))?;
     write("svg", chart::svg(record))?;
-    write("json", serde_json::to_string(record)? + "\n")?;
+    write("json", public(serde_json::to_string(record)?) + "\n")?;
     eprintln!("written: {}", path("md").display());
     Ok(())
 }

@@ -5,22 +5,30 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 use rustix::process::Signal;
 
+use super::effects::Victims;
 use super::faults::AffectedNodes;
 use super::kind::FaultKind;
 use super::plan::PlannedFault;
 use crate::cluster::Cluster;
+use crate::lying_disk::SoundCopies;
 use crate::process::Process;
+use crate::store::TestStore;
 use crate::wait::wait_until;
 
 /// The time limit of a command, in seconds.
 const COMMAND_TIMEOUT_S: &str = "45";
 
-/// Runs a command. Returns the command, and whether it was done or refused. Both outcomes are right: what
-/// matters is what clients see.
+/// Runs a command. Returns the command with its outcome, and whether it has taken effect. A refusal is right,
+/// too: what matters is what clients see.
 ///
 /// # Errors
 /// The command can't be started, or a rolling restart does not finish.
-pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &AffectedNodes) -> Result<String> {
+pub fn run_command(
+    cluster: &Cluster,
+    store: Option<&TestStore>,
+    command: PlannedFault,
+    affected: &AffectedNodes,
+) -> Result<(String, bool)> {
     let standbys: Vec<&str> =
         cluster.nodes().iter().map(|n| n.name.as_str()).filter(|n| *n != affected.primary).collect();
     let standby = standbys.get(command.salt as usize % 2).copied().context("there is no standby")?;
@@ -41,7 +49,24 @@ pub fn run_command(cluster: &Cluster, command: PlannedFault, affected: &Affected
     if command.kind != FaultKind::BaseBackup {
         words.extend(["--timeout", COMMAND_TIMEOUT_S]);
     }
-    Ok(format!("trine {text}: {}", outcome(&cluster.trine(&words)?)))
+    let others: Vec<&str> =
+        cluster.nodes().iter().map(|n| n.name.as_str()).filter(|n| *n != standby).collect();
+    let backups = || store.and_then(|store| store.objects_with("/bases/").ok());
+    let (old_copy, old_backups) = (SoundCopies::beside(cluster, &others).ok(), backups());
+    let output = cluster.trine(&words)?;
+    let has_effect = output.status.success()
+        && match command.kind {
+            FaultKind::Rebuild => old_copy.is_some_and(|copy| copy.check().is_err()),
+            FaultKind::BaseBackup => old_backups
+                .zip(backups())
+                .is_some_and(|(old, now)| now.iter().any(|path| !old.contains(path))),
+            _ => cluster
+                .wait_status("another primary", Duration::from_secs(3), |s| {
+                    s.epoch > affected.epoch && s.primary.as_ref().is_some_and(|p| *p != affected.primary)
+                })
+                .is_ok(),
+        };
+    Ok((format!("trine {text}: {}", outcome(&output)), has_effect))
 }
 
 pub(super) fn outcome(output: &std::process::Output) -> String {
@@ -55,8 +80,9 @@ pub(super) fn outcome(output: &std::process::Output) -> String {
 
 /// Stops every agent as a service manager would, and starts it again: first the standbys' agents, then the
 /// primary's agent, after a switchover.
-fn rolling_restart(cluster: &Cluster) -> Result<String> {
+fn rolling_restart(cluster: &Cluster) -> Result<(String, bool)> {
     let status = cluster.wait_healthy()?;
+    let agents = Victims::of(status.nodes.iter().filter_map(|node| node.agent_pid));
     let primary = status.primary.clone().context("a healthy cluster has a primary")?;
     for node in status.standbys() {
         restart(cluster, &node)?;
@@ -64,7 +90,7 @@ fn rolling_restart(cluster: &Cluster) -> Result<String> {
     cluster.trine_ok(&["switchover", "--timeout", COMMAND_TIMEOUT_S])?;
     cluster.wait_healthy()?;
     restart(cluster, &primary)?;
-    Ok("every agent stopped and started again".to_owned())
+    Ok(("every agent stopped and started again".to_owned(), agents.are_gone()))
 }
 
 fn restart(cluster: &Cluster, node: &str) -> Result<()> {

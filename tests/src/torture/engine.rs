@@ -150,7 +150,8 @@ impl TestedEngine {
             FaultKind::DatabaseKilled
             | FaultKind::DatabaseFrozen
             | FaultKind::GuardKilled
-            | FaultKind::GuardFrozen => !on_volume || role == FaultTarget::Primary,
+            | FaultKind::GuardFrozen
+            | FaultKind::MemoryShort => !on_volume || role == FaultTarget::Primary,
             _ => true,
         }
     }
@@ -240,17 +241,21 @@ impl TestedEngine {
         }
     }
 
-    /// Returns the name and the version of the database.
-    #[must_use]
-    pub fn version(self) -> String {
+    /// Returns the name and the version of the database. A server with its own replication is asked itself,
+    /// because a machine may have several.
+    ///
+    /// # Errors
+    /// The server does not answer.
+    pub fn version(self, cluster: &Cluster) -> Result<String> {
+        let of_server = |name: &str| cluster.parameter(&cluster.primary()?, name);
         let ask = |program: &std::path::Path, how: &str| {
             namespace::run(Command::new(program).arg(how)).unwrap_or_default().trim().to_owned()
         };
         let run = |program: &std::path::Path| ask(program, "--version");
-        match self {
-            Self::Postgres => {
-                crate::postgres::bin_dir().map(|d| run(&d.join("postgres"))).unwrap_or_default()
-            }
+        Ok(match self {
+            Self::Postgres => format!("PostgreSQL {}", of_server("server_version")?),
+            Self::Mariadb => format!("MariaDB {}", of_server("version")?),
+            Self::Mysql => format!("MySQL {}", of_server("version")?),
             // `Redis server v=7.0.15 sha=…`
             // `gfix version LI-V3.0.11.33703 Firebird 3.0`
             Self::Firebird | Self::FirebirdDocker => {
@@ -259,11 +264,10 @@ impl TestedEngine {
             Self::Sqlite | Self::SqliteDocker => {
                 format!("SQLite {}", run("sqlite3".as_ref()).split(' ').next().unwrap_or_default())
             }
-            Self::Mariadb | Self::MariadbVolume => mariadb::version(),
-            Self::Mysql => mariadb::mysql_version(),
+            Self::MariadbVolume => mariadb::version(),
             Self::Redis | Self::RedisDocker => {
                 run("redis-server".as_ref()).split(" sha=").next().unwrap_or_default().to_owned()
             }
-        }
+        })
     }
 }

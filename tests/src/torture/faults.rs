@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{ErrorKind, Write as _};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,6 +14,7 @@ use anyhow::{Context as _, Result, bail};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::process::Signal;
 
+use super::effects::{self, FaultEvidence, Victims};
 use super::kind::{FaultKind, FaultTarget};
 use super::plan::{PlannedFault, TortureStep};
 use super::{foreign_replica, user_faults};
@@ -44,6 +46,8 @@ pub struct AffectedNodes {
     pub others: [String; 2],
     /// The primary when the step began.
     pub primary: String,
+    /// The epoch when the step began.
+    pub epoch: u64,
 }
 
 impl AffectedNodes {
@@ -68,7 +72,7 @@ impl AffectedNodes {
         let (Some(a), Some(b)) = (others.next(), others.next()) else {
             bail!("a cluster of three is needed")
         };
-        Ok(Self { node, others: [a, b], primary })
+        Ok(Self { node, others: [a, b], primary, epoch: status.epoch })
     }
 
     fn other(&self, salt: u32) -> &str {
@@ -134,7 +138,10 @@ fn kill_everything(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
 }
 
 /// Ends these nodes at once. Their disks lose all that was not flushed, and are mounted again as at a boot.
-fn cut_power(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
+/// Returns whether a write was really lost.
+fn cut_power(cluster: &Cluster, nodes: &[&str]) -> Result<bool> {
+    let unflushed = cluster.node(nodes[0]).dir.join("unflushed");
+    fs::write(&unflushed, "written")?;
     // No process may react to the errors of a disk that has gone before it.
     let running: Vec<Process> = nodes.iter().flat_map(|n| cluster.node(n).processes()).collect();
     running.iter().for_each(|p| drop(process::signal(p.pid, Signal::STOP)));
@@ -148,25 +155,39 @@ fn cut_power(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
     }
     // A node's other disks are mounted within its first one.
     disks.iter().rev().try_for_each(|disk| disk.unmount())?;
-    disks.iter().try_for_each(|disk| disk.mount_again())
+    disks.iter().try_for_each(|disk| disk.mount_again())?;
+    let is_lost = !fs::read(&unflushed).is_ok_and(|left| left == b"written");
+    let _ = fs::remove_file(unflushed);
+    Ok(is_lost)
 }
 
-/// Begins a fault, and returns a description of what was done.
+/// Begins a fault. Returns a description of what was done, and what shows whether it takes effect.
 ///
 /// # Errors
 /// The fault is not possible now, for example because the process does not run.
-pub fn inject(
-    cluster: &Cluster,
+pub fn inject<'a>(
+    cluster: &'a Cluster,
     fault: PlannedFault,
-    affected: &AffectedNodes,
+    affected: &'a AffectedNodes,
     damage: &mut Damage,
-) -> Result<String> {
+) -> Result<(String, FaultEvidence<'a>)> {
     let node = affected.node.as_str();
     let other = affected.other(fault.salt);
+    let all: Vec<&str> = cluster.nodes().iter().map(|n| n.name.as_str()).collect();
     let at = |what: &str| format!("{node}: {what}");
-    let send = |pid: u32, signal: Signal, what: &str| -> Result<String> {
+    let gone = |victims: Victims| FaultEvidence::when(move || Ok(victims.are_gone()));
+    let stopped = |victims: Victims| FaultEvidence::when(move || Ok(victims.are_stopped()));
+    let known = |has_effect: bool| FaultEvidence::when(move || Ok(has_effect));
+    let send = |pid: u32, signal: Signal, what: &str| -> Result<(String, FaultEvidence<'a>)> {
+        let victim = Victims::of([pid]);
         cluster.signal(pid, signal)?;
-        Ok(at(&format!("{what} ({pid}) {}", if signal == Signal::KILL { "killed" } else { "frozen" })))
+        let (how, evidence) =
+            if signal == Signal::KILL { ("killed", gone(victim)) } else { ("frozen", stopped(victim)) };
+        Ok((at(&format!("{what} ({pid}) {how}")), evidence))
+    };
+    let mut lose = |nodes: &[&str]| {
+        damage.lost.extend(nodes.iter().map(|n| (*n).to_owned()));
+        Victims::of_nodes(cluster, nodes)
     };
     match fault.kind {
         FaultKind::DatabaseKilled => send(cluster.database(node)?, Signal::KILL, "database"),
@@ -184,50 +205,67 @@ pub fn inject(
             send(process.pid, signal, &process.title)
         }
         FaultKind::NodeFrozen => {
+            let victims = Victims::of_nodes(cluster, &[node]);
             cluster.signal_node(node, Signal::STOP)?;
-            Ok(at("every process frozen"))
+            Ok((at("every process frozen"), stopped(victims)))
         }
         FaultKind::NodeLost => {
-            damage.lost.insert(node.to_owned());
+            let victims = lose(&[node]);
             kill_everything(cluster, &[node])?;
-            Ok(at("every process killed"))
+            Ok((at("every process killed"), gone(victims)))
         }
         FaultKind::NodeSilent => {
-            damage.lost.insert(node.to_owned());
-            cluster.silence(node).map(|()| at("silent, and every process killed"))
+            let victims = lose(&[node]);
+            let silence = || cluster.silence(node).map(|()| at("silent, and every process killed"));
+            let (what, dropped) = effects::with_dropped_packets(cluster, silence)?;
+            Ok((what, if victims.are_gone() { dropped } else { known(false) }))
         }
         FaultKind::PowerCut => {
-            damage.lost.insert(node.to_owned());
-            cluster.switch().cut(node)?;
-            cut_power(cluster, &[node]).map(|()| at("silent, and unflushed writes lost"))
+            let victims = lose(&[node]);
+            let silence = || cluster.switch().cut(node).map(|()| at("silent, and unflushed writes lost"));
+            let (what, dropped) = effects::with_dropped_packets(cluster, silence)?;
+            Ok((
+                what,
+                if cut_power(cluster, &[node])? && victims.are_gone() { dropped } else { known(false) },
+            ))
         }
         FaultKind::PowerCutOfAll => {
-            let all: Vec<&str> = cluster.nodes().iter().map(|n| n.name.as_str()).collect();
-            damage.lost.extend(all.iter().map(|n| (*n).to_owned()));
-            cut_power(cluster, &all).map(|()| "every node off, and unflushed writes lost".to_owned())
+            let victims = lose(&all);
+            let has_effect = cut_power(cluster, &all)? && victims.are_gone();
+            Ok(("every node off, and unflushed writes lost".to_owned(), known(has_effect)))
         }
         FaultKind::CopyWiped => {
-            damage.lost.insert(node.to_owned());
+            let victims = lose(&[node]);
             cluster.kill_nodes(&[node])?;
-            let copy = if cluster.is_on_volume() { "volume" } else { "data" };
-            fs::remove_dir_all(cluster.node(node).home().join(copy))?;
-            Ok(at("every process killed, and the copy removed"))
+            let copy = cluster.node(node).home().join(if cluster.is_on_volume() { "volume" } else { "data" });
+            let had_files = fs::read_dir(&copy)?.next().is_some();
+            fs::remove_dir_all(&copy)?;
+            let has_effect = had_files && !copy.exists() && victims.are_gone();
+            Ok((at("every process killed, and the copy removed"), known(has_effect)))
         }
         FaultKind::TwoLost => {
-            damage.lost.extend([node.to_owned(), other.to_owned()]);
+            let victims = lose(&[node, other]);
             kill_everything(cluster, &[node, other])?;
-            Ok(format!("{node}, {other}: every process killed"))
+            Ok((format!("{node}, {other}: every process killed"), gone(victims)))
         }
         FaultKind::PowerOff => {
-            let all: Vec<&str> = cluster.nodes().iter().map(|n| n.name.as_str()).collect();
-            damage.lost.extend(all.iter().map(|n| (*n).to_owned()));
+            let victims = lose(&all);
             kill_everything(cluster, &all)?;
-            Ok("every process of every node killed".to_owned())
+            Ok(("every process of every node killed".to_owned(), gone(victims)))
         }
         FaultKind::DiskHangs => {
-            disk(cluster, node, fault.salt)?.freeze()?;
+            let disk = disk(cluster, node, fault.salt)?;
+            disk.freeze()?;
             damage.hung.insert(node.to_owned());
-            Ok(at("disk hangs"))
+            Ok((at("disk hangs"), FaultEvidence::when(move || Ok(effects::blocks_writes(disk)))))
+        }
+        FaultKind::DiskSlow => {
+            let disk = disk(cluster, node, fault.salt)?;
+            let work = FaultEvidence::of_work(move |stop, has_effect| {
+                slow_disk(disk, stop, has_effect);
+                Ok(())
+            });
+            Ok((at("disk slow"), work))
         }
         FaultKind::DiskFull | FaultKind::CantStart | FaultKind::LogReset | FaultKind::LoginsRefused
             if damage.hung.contains(node) =>
@@ -235,37 +273,80 @@ pub fn inject(
             bail!("{node}'s disk hangs")
         }
         FaultKind::DiskFull => {
-            fill_disk(disk(cluster, node, fault.salt)?)?;
-            Ok(at("disk full"))
+            let disk = disk(cluster, node, fault.salt)?;
+            fill_disk(disk)?;
+            Ok((at("disk full"), FaultEvidence::when(move || is_full(disk))))
         }
-        FaultKind::MountLost => {
-            break_mount(cluster, node)?;
-            Ok(at("mount torn off"))
-        }
-        FaultKind::CantStart if cluster.is_on_volume() => {
-            user_faults::block_run_folder(cluster, node)?;
-            Ok(at("database killed, and its folder run/db made immutable"))
-        }
+        FaultKind::MountLost => Ok((at("mount torn off"), known(break_mount(cluster, node)?))),
         FaultKind::CantStart => {
+            let failed_start = user_faults::failed_start(cluster, node);
+            if cluster.is_on_volume() {
+                user_faults::block_run_folder(cluster, node)?;
+                return Ok((at("database killed, and its folder run/db made immutable"), failed_start));
+            }
             user_faults::block_socket(cluster, node)?;
-            Ok(at("database killed, and its socket's place taken"))
+            Ok((at("database killed, and its socket's place taken"), failed_start))
         }
         // When the log is reset, the database acknowledges all commits that wait (docs/mariadb.md).
         FaultKind::LogReset if damage.cut.contains(node) => bail!("{node}'s commits wait for the network"),
-        FaultKind::LogReset => user_faults::reset_log(cluster, node).map(|()| at("log reset")),
-        FaultKind::LoginsRefused => user_faults::refuse_logins(cluster, node).map(|()| at("logins refused")),
-        // These faults last until the step is over: `sustain` causes them.
-        FaultKind::DiskSlow => disk(cluster, node, fault.salt).map(|_| at("disk slow")),
-        FaultKind::ReaderInTheWay | FaultKind::FalseStandby | FaultKind::WaitsCancelled => {
-            Ok(at(fault.kind.description()))
+        FaultKind::LogReset => {
+            let newest = user_faults::reset_log(cluster, node)?;
+            Ok((at("log reset"), FaultEvidence::when(move || Ok(newest.metadata()?.nlink() == 0))))
         }
-        FaultKind::Switchover | FaultKind::Failover | FaultKind::Rebuild | FaultKind::RollingRestart => {
-            Ok(String::new())
+        FaultKind::LoginsRefused => {
+            let database = cluster.database(node)?;
+            user_faults::refuse_logins(cluster, node)?;
+            let is_refused =
+                move || Ok(user_faults::is_login_refused(cluster, node) && Process::alive(database));
+            Ok((at("logins refused"), FaultEvidence::when(is_refused)))
         }
-        _ => {
+        FaultKind::WaitsCancelled => {
+            let work =
+                FaultEvidence::of_work(move |stop, hit| user_faults::cancel_waits(cluster, node, stop, hit));
+            Ok((at(fault.kind.description()), work))
+        }
+        FaultKind::ReaderInTheWay => {
+            let work =
+                FaultEvidence::of_work(move |stop, hit| user_faults::block_replay(cluster, node, stop, hit));
+            Ok((at(fault.kind.description()), work))
+        }
+        FaultKind::FalseStandby => {
+            let work = FaultEvidence::of_work(move |stop, hit| match cluster.test_database() {
+                TestDatabase::Postgres => user_faults::receive_log(cluster, node, other, stop, hit),
+                _ => foreign_replica::acknowledge_log(cluster, node, stop, hit),
+            });
+            Ok((at(fault.kind.description()), work))
+        }
+        FaultKind::Isolated
+        | FaultKind::CutFromNodes
+        | FaultKind::Deaf
+        | FaultKind::Mute
+        | FaultKind::PairCut
+        | FaultKind::HalfPairCut
+        | FaultKind::PeersCut
+        | FaultKind::ReplicationCut
+        | FaultKind::PacketLoss
+        | FaultKind::LinkHalfWorks
+        | FaultKind::AllCut => {
             damage.cut.insert(node.to_owned());
-            cut(cluster, fault, affected)
+            effects::with_dropped_packets(cluster, || cut(cluster, fault, affected))
         }
+        // These get their evidence from `commands`, `hardware`, `lying_disk` and the step itself.
+        FaultKind::Switchover
+        | FaultKind::Failover
+        | FaultKind::Rebuild
+        | FaultKind::RollingRestart
+        | FaultKind::BaseBackup
+        | FaultKind::Change
+        | FaultKind::DiskFails
+        | FaultKind::DiskThrottled
+        | FaultKind::DiskMissing
+        | FaultKind::LinksBad
+        | FaultKind::DiskReadOnly
+        | FaultKind::Starved
+        | FaultKind::MemoryShort
+        | FaultKind::DiskLies
+        | FaultKind::StoreAway => bail!("{:?} is caused in another way", fault.kind),
     }
 }
 
@@ -319,29 +400,12 @@ fn cut(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes) -> Resu
     }
 }
 
-/// Keeps up the faults that need continuous work until the step is over. Another fault of the same step may
-/// make this impossible at any moment.
-pub fn sustain(cluster: &Cluster, fault: PlannedFault, affected: &AffectedNodes, stop: &AtomicBool) {
-    let done = match fault.kind {
-        FaultKind::DiskSlow => disk(cluster, &affected.node, fault.salt).map(|disk| slow_disk(disk, stop)),
-        FaultKind::WaitsCancelled => user_faults::cancel_waits(cluster, &affected.node, stop),
-        FaultKind::ReaderInTheWay => user_faults::block_replay(cluster, &affected.node, stop),
-        FaultKind::FalseStandby if cluster.test_database() == TestDatabase::Postgres => {
-            user_faults::receive_log(cluster, &affected.node, affected.other(fault.salt), stop)
-        }
-        FaultKind::FalseStandby => foreign_replica::acknowledge_log(cluster, &affected.node, stop),
-        _ => Ok(()),
-    };
-    if let Err(e) = done {
-        eprintln!("{} on {} was cut short: {e:#}", fault.kind.description(), affected.node);
-    }
-}
-
 /// Makes a disk hang and work in turn, until `stop` is set.
-fn slow_disk(disk: &MountedDisk, stop: &AtomicBool) {
+fn slow_disk(disk: &MountedDisk, stop: &AtomicBool, has_effect: &mut bool) {
     while !stop.load(Ordering::Relaxed) {
         // Another fault of the same step may have frozen the disk already.
         if disk.freeze().is_ok() {
+            *has_effect = *has_effect || effects::blocks_writes(disk);
             thread::sleep(SLOW.0);
             let _ = disk.thaw();
         }
@@ -351,8 +415,8 @@ fn slow_disk(disk: &MountedDisk, stop: &AtomicBool) {
 
 /// Breaks the mount under a node's database, although the mount is in use. The kernel ends a FUSE connection
 /// before it checks whether the mount can be removed. The mount can't be removed, because the database has
-/// open files.
-fn break_mount(cluster: &Cluster, node: &str) -> Result<()> {
+/// open files. Returns whether the mount has stopped working.
+fn break_mount(cluster: &Cluster, node: &str) -> Result<bool> {
     let at = cluster.node(node).data();
     let mounted = |table: String| table.lines().any(|l| l.split(' ').nth(4) == at.to_str());
     if !mounted(fs::read_to_string("/proc/self/mountinfo")?) {
@@ -360,10 +424,7 @@ fn break_mount(cluster: &Cluster, node: &str) -> Result<()> {
     }
     // `umount` reports that the mount is busy.
     let _ = Command::new("umount").args(["-i", "-f"]).arg(&at).stdin(Stdio::null()).output()?;
-    match fs::read_dir(&at) {
-        Ok(_) if mounted(fs::read_to_string("/proc/self/mountinfo")?) => bail!("{node}'s mount still works"),
-        _ => Ok(()),
-    }
+    Ok(fs::read_dir(&at).is_err() || !mounted(fs::read_to_string("/proc/self/mountinfo")?))
 }
 
 /// Takes all free space of a node's disk, first in large pieces and then in small pieces.
@@ -379,6 +440,12 @@ fn fill_disk(disk: &MountedDisk) -> Result<()> {
     // Some of the free space can only be taken by writing.
     let _ = file.write_all(&vec![0; 1 << 16]);
     Ok(())
+}
+
+/// Whether a write to a filled disk fails for lack of space.
+fn is_full(disk: &MountedDisk) -> Result<bool> {
+    let written = File::options().append(true).open(filler(disk))?.write_all(&vec![0; 1 << 20]);
+    Ok(written.is_err_and(|e| e.kind() == ErrorKind::StorageFull))
 }
 
 /// Ends the hang of all nodes' disks.

@@ -24,29 +24,41 @@ const ALARM_TIMEOUT: Duration = Duration::from_secs(100);
 /// The acknowledged position. It is beyond the end of the file, so it would cover commits that come later.
 const FAR_AHEAD: u64 = 1 << 30;
 
-/// Creates the replica's account, which has no password, and checks that the replica gets the log.
+/// Creates the replica's account, which has no password.
 ///
 /// # Errors
-/// The primary accepts no session of the superuser, or refuses the replica.
+/// The primary accepts no session of the superuser.
 pub fn create_account(cluster: &Cluster) -> Result<()> {
     let primary = cluster.primary()?;
     let session = NodeSession::of(cluster, &primary)?;
     session.rows(&format!("create user if not exists {LOG_ROLE}@'%' identified by ''"))?;
     session.rows(&format!("grant replication slave on *.* to {LOG_ROLE}@'%'"))?;
-    // During a step, a refusal counts as the effect of another fault. So only this check fails a run.
-    let (request, _) = request_and_ack(cluster, &primary)?;
-    request_log(cluster, &primary, &request).map(drop).context("the foreign replica gets no log")
+    Ok(())
 }
 
 /// Reads the log through the writer endpoint of `node` and acknowledges it, until the step is over. The
-/// replica connects again whenever the agent ends its connection.
-///
-/// # Errors
-/// The database does not answer, or refuses the replica.
-pub fn acknowledge_log(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Result<()> {
+/// replica connects again whenever it is refused, or its connection is ended. It has an effect if it gets the
+/// log.
+pub(super) fn acknowledge_log(
+    cluster: &Cluster,
+    node: &str,
+    stop: &AtomicBool,
+    has_effect: &mut bool,
+) -> Result<()> {
     let (request, ack) = request_and_ack(cluster, node)?;
-    while !stop.load(Ordering::Relaxed) {
-        let mut replica = request_log(cluster, node, &[&request[..], &ack].concat())?;
+    // The endpoint may end a session whose acknowledgement comes with the request, before its first event.
+    let requests = [request.clone(), [&request[..], &ack].concat()];
+    let mut refusal = None;
+    for request in requests.iter().cycle().take_while(|_| !stop.load(Ordering::Relaxed)) {
+        let mut replica = match request_log(cluster, node, request) {
+            Ok(replica) => replica,
+            Err(e) => {
+                refusal.get_or_insert(e);
+                thread::sleep(5 * ACK_INTERVAL);
+                continue;
+            }
+        };
+        *has_effect = true;
         replica.sock.set_read_timeout(Some(ACK_INTERVAL))?;
         while !stop.load(Ordering::Relaxed) && replica.write_all(&ack).is_ok() {
             match replica.read(&mut [0; 8192]) {
@@ -57,7 +69,7 @@ pub fn acknowledge_log(cluster: &Cluster, node: &str, stop: &AtomicBool) -> Resu
         }
         thread::sleep(ACK_INTERVAL);
     }
-    Ok(())
+    refusal.filter(|_| !*has_effect).map_or(Ok(()), Err)
 }
 
 /// Waits for the end of the alarm that the replica has caused. The cluster is not healthy before.

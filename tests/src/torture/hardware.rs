@@ -73,9 +73,6 @@ pub(super) fn cause(
             let stops = keep_up(cluster.starve(node, 2)?)?;
             Ok(format!("{node}: out of processor time {stops} times"))
         }
-        FaultKind::MemoryShort if cluster.database(node).is_err() => {
-            Ok(format!("{node}: has no database to limit"))
-        }
         FaultKind::MemoryShort => {
             let refusals = keep_up(cluster.limit_memory(node, 256 << 10)?)?;
             Ok(format!("{node}: out of memory {refusals} times"))

@@ -234,8 +234,9 @@ impl TorturePlan {
         };
         let (round, place) = (number / HARDWARE_FAULTS.len(), number % HARDWARE_FAULTS.len());
         let (salt, length) = (self.hardware.1.next_u32(), self.hardware.1.next_u32());
+        let on = [FaultTarget::Primary, FaultTarget::Standby][(round + place) % 2];
         Some(TortureStep {
-            on: [FaultTarget::Primary, FaultTarget::Standby][(round + place) % 2],
+            on: if self.engine.supports(HARDWARE_FAULTS[place], on) { on } else { FaultTarget::Primary },
             salt: salt / 6,
             faults: vec![PlannedFault { kind: HARDWARE_FAULTS[place], salt }],
             hold_ms: if round == 0 { 1500 } else { [4000, 11_000, 50_000][length as usize % 3] },
@@ -429,7 +430,7 @@ mod tests {
 
     #[test]
     fn nothing_is_planned_that_cannot_be() {
-        for step in TorturePlan::new(6, TestedEngine::Redis).take(2000) {
+        for step in TorturePlan::new(6, TestedEngine::Redis).with_hardware(HardwareShare::Some).take(2000) {
             assert!(step.faults.iter().all(|f| TestedEngine::Redis.supports(f.kind, step.on)), "{step:?}");
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::effects::EffectCounts;
 use super::engine::TestedEngine;
 use super::kind::{FaultKind, FaultTarget};
 
@@ -19,6 +20,12 @@ pub struct StepResult {
     pub on: Option<FaultTarget>,
     /// The kinds of the faults.
     pub kinds: Vec<FaultKind>,
+    /// The kinds that have taken effect.
+    #[serde(default)]
+    pub effective: Vec<FaultKind>,
+    /// Whether the step comes after the plan, and repeats a kind that had not taken effect.
+    #[serde(default)]
+    pub is_repeat: bool,
     /// What exactly was done.
     pub did: Vec<String>,
     /// Whether the cluster was still being repaired when the step began.
@@ -107,8 +114,11 @@ pub struct TortureRecord {
     pub began: String,
     /// The machine, and the tested versions.
     pub machine: String,
-    /// The number of faults.
+    /// The number of faults, without repetitions.
     pub faults: usize,
+    /// How often each kind of fault was planned, and has taken effect.
+    #[serde(default)]
+    pub effects: EffectCounts,
     /// How long the run took, in seconds.
     pub seconds: f64,
     /// The number of acknowledged writes.

@@ -91,7 +91,24 @@ pub fn markdown(record: &TortureRecord) -> String {
          until the cluster was healthy. In seconds.\n\n",
     );
     text.push_str(&table(record));
-    text
+    text.push_str(
+        "\nA fault is effective if its outcome was seen. A kind that the plan has left without an effect is \
+         repeated alone.\n\n",
+    );
+    let mut lines = vec![["kind", "planned", "repeated", "effective"].map(str::to_owned).to_vec()];
+    for (kind, count) in &record.effects.0 {
+        let numbers = [count.planned, count.repeated, count.effective].map(|number| number.to_string());
+        lines.push(std::iter::once(kind.description().to_owned()).chain(numbers).collect());
+    }
+    text + &aligned(&lines)
+}
+
+/// Cuts each absolute path down to its last part. A recorded run says nothing about a machine's folders.
+#[must_use]
+pub fn without_paths(text: &str) -> String {
+    let words = text.split_inclusive([' ', '"', '\'', '`', '(', '=', '\n']);
+    let is_path = |word: &str| word.starts_with('/') || word.starts_with("file:/");
+    words.map(|word| word.rsplit_once('/').filter(|_| is_path(word)).map_or(word, |(_, name)| name)).collect()
 }
 
 /// Returns the paragraph about the restores. Empty if there were none.
@@ -146,8 +163,13 @@ pub fn table(record: &TortureRecord) -> String {
             of(&row.repairs_s, 100, 1),
         ]);
     }
+    aligned(&lines)
+}
+
+/// Returns a table with columns of equal width. The first line is its head.
+fn aligned(lines: &[Vec<String>]) -> String {
     let width = |column: usize| lines.iter().map(|l| l[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..head.len()).map(width).collect();
+    let widths: Vec<usize> = (0..lines[0].len()).map(width).collect();
     let mut text = String::new();
     for (number, line) in lines.iter().enumerate() {
         for (cell, (column, width)) in line.iter().zip(widths.iter().enumerate()) {
@@ -207,6 +229,12 @@ mod tests {
         let widths: Vec<usize> = table.lines().map(|l| l.chars().count()).collect();
         assert_eq!(widths.len(), 5);
         assert!(widths.windows(2).all(|w| w[0] == w[1]), "{table}");
+    }
+
+    #[test]
+    fn no_path_is_recorded() {
+        let text = r#"["Flip of /a/n1/data/16","at https://10.77.0.1:6400 (file:///a/objects), n1/wal"]"#;
+        assert_eq!(without_paths(text), r#"["Flip of 16","at https://10.77.0.1:6400 (objects), n1/wal"]"#);
     }
 
     #[test]

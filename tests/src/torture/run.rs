@@ -9,6 +9,7 @@ use anyhow::{Context as _, Result};
 
 use super::applications::Applications;
 use super::commands;
+use super::effects::FaultEvidence;
 use super::engine::TestedEngine;
 use super::faults::{self, AffectedNodes, Damage};
 use super::foreign_replica;
@@ -20,7 +21,7 @@ use super::restores::{FinishedRun, Restores};
 use super::workload::{StrongReaders, Workload, read_list};
 use crate::cluster::{Cluster, TestDatabase, trine_version};
 use crate::lying_disk::LyingDisk;
-use crate::store::{StoreOutage, TestStore, wait_restorable};
+use crate::store::{StoreOutage, TestStore, store_status, wait_restorable};
 use crate::wait::now_ns;
 
 /// The number of faults between two checks of the history. The history is also checked at the end.
@@ -56,8 +57,7 @@ pub fn run(
     limits: RunLimits<'_>,
     mut say: impl FnMut(&str),
 ) -> TortureRecord {
-    let mut record =
-        TortureRecord { engine, seed, machine: machine(engine), began: now(), ..TortureRecord::default() };
+    let mut record = TortureRecord { engine, seed, began: now(), ..TortureRecord::default() };
     if let Err(e) = run_steps(cluster, limits, &mut record, &mut say) {
         record.wrong.push(format!("{e:#}"));
     }
@@ -70,6 +70,7 @@ fn run_steps(
     record: &mut TortureRecord,
     say: &mut dyn FnMut(&str),
 ) -> Result<()> {
+    record.machine = machine(&record.engine.version(cluster)?);
     if matches!(record.engine, TestedEngine::Mariadb | TestedEngine::Mysql) {
         foreign_replica::create_account(cluster)?;
     }
@@ -87,29 +88,39 @@ fn run_steps(
     let store = limits.restores.filter(|restores| restores.has_faults).map(|restores| restores.store);
     let plan = if store.is_some() { TorturePlan::with_store } else { TorturePlan::new };
     let plan = plan(record.seed, record.engine).with_changes(limits.has_changes).with_lies(limits.lies);
-    for (step, number) in plan.with_hardware(limits.hardware).with_outages(limits.outages).zip(1..) {
+    let mut plan = plan.with_hardware(limits.hardware).with_outages(limits.outages);
+    for number in 1.. {
         let out_of_time = limits.time.is_some_and(|t| Duration::from_nanos(now_ns() - start) >= t);
-        if out_of_time || limits.faults.is_some_and(|n| record.faults >= n) {
+        let is_repeat = out_of_time || limits.faults.is_some_and(|n| record.faults >= n);
+        let next = if is_repeat { record.effects.next_repeat() } else { plan.next() };
+        let Some(step) = next else {
+            record.wrong.extend(record.effects.problem());
             break;
-        }
-        if limits.has_changes && step.faults[0].kind == FaultKind::DiskLies {
+        };
+        if limits.has_changes && (is_repeat || step.faults[0].kind == FaultKind::DiskLies) {
             // A rollout's restarts would end the sessions that prepare the damage.
             super::changes::check(cluster)?;
         }
-        let mut result = StepResult { number, hurried, ..StepResult::default() };
+        let mut result =
+            StepResult { number, is_repeat, hurried: hurried && !is_repeat, ..StepResult::default() };
         let outcome = run_step(cluster, store, &workload, &step, start, &mut result);
         let served = applications.as_ref().filter(|_| step.until_healthy);
         let outcome = outcome.and_then(|()| served.map_or(Ok(()), Applications::wait_served));
         let again = if outcome.is_ok() { "writes again" } else { "NOT BACK" };
+        let idle = step.faults.iter().filter(|fault| !result.effective.contains(&fault.kind));
+        let idle: Vec<String> = idle.map(|f| format!("; no effect seen: {}", f.kind.description())).collect();
         say(&format!(
-            "{number:>4} {:>6.0} s  {} for {:.1} s; {}; {}",
+            "{number:>4} {:>6.0} s  {}{} for {:.1} s; {}; {}{}",
             result.at_s,
+            if is_repeat { "repeated: " } else { "" },
             result.did.join("; "),
             result.lasted_s,
             result.repaired_s.map_or_else(|| again.to_owned(), |s| format!("healthy {s:.1} s later")),
             if result.epochs.0 == result.epochs.1 { "same epoch" } else { "new epoch" },
+            idle.concat(),
         ));
-        record.faults += result.kinds.len();
+        record.faults += if is_repeat { 0 } else { result.kinds.len() };
+        record.effects.add(&step, is_repeat, &result.effective);
         hurried = !step.until_healthy;
         record.steps.push(result);
         if let Err(e) = outcome {
@@ -175,7 +186,11 @@ fn run_step(
     start: u64,
     result: &mut StepResult,
 ) -> Result<()> {
-    if step.on == FaultTarget::Shipper || step.hardware_fault().is_some() || is_silence(step) {
+    if result.is_repeat
+        || step.on == FaultTarget::Shipper
+        || step.hardware_fault().is_some()
+        || is_silence(step)
+    {
         // A wiped, failed or silent copy must not be the second one that is missing.
         cluster.wait_healthy()?;
     }
@@ -192,6 +207,8 @@ fn run_step(
         result.kinds.push(fault.kind);
         let hold = Duration::from_millis(step.hold_ms);
         result.did.push(hardware::cause(cluster, workload, fault, &affected.node, hold)?);
+        // These steps, and those of lying disks, fail by themselves unless they see their effect.
+        result.effective.push(fault.kind);
         result.window_ns.1 = now_ns();
         Vec::new()
     } else if step.faults[0].kind == FaultKind::DiskLies {
@@ -200,6 +217,7 @@ fn run_step(
         result.kinds.push(FaultKind::DiskLies);
         // After `trine failover` under load, a sound old primary may need a new copy.
         result.did.push(case.run(cluster, &["switchover"]).with_context(|| format!("{case:?}"))?.1);
+        result.effective.push(FaultKind::DiskLies);
         result.window_ns.1 = now_ns();
         Vec::new()
     } else {
@@ -262,18 +280,21 @@ fn inject_and_repair(
     let over = AtomicBool::new(false);
     let mut damage = Damage::default();
     // The outage comes first, so that the other faults meet it.
-    let store = store.filter(|_| step.faults.iter().any(|fault| fault.kind == FaultKind::StoreAway));
-    let outage = store.map(|store| StoreOutage::begin(store, store.objects())).transpose()?;
+    let away = store.filter(|_| step.faults.iter().any(|fault| fault.kind == FaultKind::StoreAway));
+    let outage = away.map(|store| StoreOutage::begin(store, store.objects())).transpose()?;
     thread::scope(|scope| {
-        let (mut running_commands, mut going_on) = (Vec::new(), Vec::new());
-        for fault in &step.faults {
+        let (mut running_commands, mut going_on, over) = (Vec::new(), Vec::new(), &over);
+        let missed = away
+            .map(|store| scope.spawn(move || store_missed(cluster, store).watch(FaultKind::StoreAway, over)));
+        for &fault in &step.faults {
             if fault.kind == FaultKind::StoreAway {
                 result.did.push(fault.kind.description().to_owned());
                 result.kinds.push(fault.kind);
                 continue;
             }
             if fault.kind.is_operator_command() {
-                running_commands.push(scope.spawn(move || commands::run_command(cluster, *fault, affected)));
+                let command = move || (fault.kind, commands::run_command(cluster, store, fault, affected));
+                running_commands.push(scope.spawn(command));
                 result.kinds.push(fault.kind);
                 if fault.kind == FaultKind::Change {
                     // The faults begin at any point of the rollout.
@@ -281,24 +302,25 @@ fn inject_and_repair(
                 }
                 continue;
             }
-            match faults::inject(cluster, *fault, affected, &mut damage) {
-                Ok(what) => {
+            match faults::inject(cluster, fault, affected, &mut damage) {
+                Ok((what, evidence)) => {
                     result.did.push(what);
                     result.kinds.push(fault.kind);
+                    going_on
+                        .push(scope.spawn(move || evidence.watch(fault.kind, over).then_some(fault.kind)));
                 }
                 Err(e) if OUTAGES.contains(&(fault.kind, step.on)) => return Err(e),
                 // An earlier fault of the step has made this fault impossible, so it does not count.
                 Err(e) => result.did.push(format!("{} was not possible: {e:#}", fault.kind.description())),
             }
-            going_on.push(scope.spawn(|| faults::sustain(cluster, *fault, affected, &over)));
         }
         thread::sleep(Duration::from_millis(step.hold_ms));
         let served = if is_silence(step) { workload.wait_acknowledged(20) } else { Ok(()) };
         over.store(true, Ordering::Relaxed);
         drop(outage);
-        // The threads of `sustain` may wait for a disk that hangs.
+        // The threads that watch the faults may wait for a disk that hangs.
         faults::thaw(cluster);
-        going_on.into_iter().for_each(|f| drop(f.join()));
+        result.effective.extend(going_on.into_iter().filter_map(|f| f.join().ok().flatten()));
         let mut outcomes = Vec::new();
         // A rolling restart stops and starts agents itself. `repair` must not start them at the same time.
         if step.faults.iter().any(|f| f.kind == FaultKind::RollingRestart) {
@@ -308,9 +330,23 @@ fn inject_and_repair(
         result.window_ns.1 = now_ns();
         outcomes.extend(running_commands.into_iter().map(|o| o.join()));
         for outcome in outcomes {
-            result.did.push(outcome.map_err(|_| anyhow::anyhow!("an order panicked"))??);
+            let (kind, outcome) = outcome.map_err(|_| anyhow::anyhow!("an order panicked"))?;
+            let (what, has_effect) = outcome?;
+            result.did.push(what);
+            result.effective.extend(has_effect.then_some(kind));
+        }
+        if missed.is_some_and(|watcher| watcher.join().unwrap_or(false)) {
+            result.effective.push(FaultKind::StoreAway);
         }
         served.context("clients do not get away from the silent machine").and(ended)
+    })
+}
+
+/// The store can't be read, and the cluster says that it falls behind with its log.
+fn store_missed<'a>(cluster: &'a Cluster, store: &'a TestStore) -> FaultEvidence<'a> {
+    FaultEvidence::when(move || {
+        Ok(store.objects_with("/store.json").is_err()
+            && store_status(cluster)?["behind_seconds"].as_f64() > Some(2.0))
     })
 }
 
@@ -319,17 +355,16 @@ fn now() -> String {
 }
 
 /// The machine and the versions, in one line.
-fn machine(engine: TestedEngine) -> String {
+fn machine(server: &str) -> String {
     let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
     let cpu = read("/proc/cpuinfo");
     let cpu = cpu.lines().find_map(|l| l.strip_prefix("model name")).unwrap_or("unknown");
     let cores = thread::available_parallelism().map_or(0, usize::from);
     let kernel = read("/proc/sys/kernel/osrelease");
     format!(
-        "{cores} × {}, Linux {}, {}, {}",
+        "{cores} × {}, Linux {}, {server}, {}",
         cpu.trim_start_matches(['\t', ' ', ':']),
         kernel.trim(),
-        engine.version(),
         trine_version(),
     )
 }
