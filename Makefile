@@ -17,21 +17,22 @@
 # make check     the lints, the stored forms, and the unit tests of the crates that you changed
 # make test      unit tests, model, simulation, and real clusters of PostgreSQL and MariaDB, for any user
 #                (ONLY=switchover: the tests with this word in their names)
-# make test-all  every test, as root: hours. It goes on where it has stopped
-#                (MINUTES=20 runs a slice; FRESH=1 begins anew; PART=slow; ONLY=dns:: keeps no record)
+# make test-all  a round: every test once, as root, in hours. It goes on where it has stopped
+#                (MINUTES=20 runs a slice; FRESH=1 begins anew; PART=scenarios; ROUND=n chooses the versions;
+#                ONLY=dns:: keeps no record, and also takes VERSION=postgresql-19)
+# make soak      long doses on a real disk, a torture of each version, and fuzzing, with the same options
 # make test-aws  the Terraform modules and the programs for AWS, against moto
-# make soak      the same with 1000 seeds for each simulation, more rounds, and all on a real disk
 # make fuzz      new inputs for all parsers of bytes from outside
 #                (FUZZ_SECONDS=60 for each parser; TARGETS="api replication")
 # make bench     all measurements; the results are kept in bench/results/
 # make torture   random faults on a real cluster under load, then restores from its store
-#                (ENGINE=postgres SEED=1 FAULTS=100 RESTORES=50; RECORD=1 keeps the result)
+#                (ENGINE=postgres or VERSION=mariadb-11; SEED=1 FAULTS=100 RESTORES=50; RECORD=1 keeps it)
 # make sim       real agents in simulated clusters
 #                (SEEDS=n, FROM=n; SEED=n tells the story of one cluster; DATABASE=postgres, mariadb or mysql;
 #                CHANGES=1 also changes settings and members; OPERATIONS=1 mixes planned work with crashes)
 # make model     everything that can happen to a small cluster (DEEP=1 checks more, for hours)
 
-ENGINE ?= postgres
+ENGINE ?= $(patsubst postgresql,postgres,$(firstword $(subst -, ,$(VERSION)) postgres))
 DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
@@ -85,11 +86,12 @@ test:
 test-all soak:
 ifdef ONLY
 	$(if $(MINUTES)$(PART)$(FRESH),$(error ONLY keeps no record, so it takes no MINUTES, PART or FRESH))
-	@bash scripts/test/tier.sh soak $(ONLY:%='%')
+	@$(if $(ROUND),TRINE_TEST_ROUND=$(ROUND)) $(if $(VERSION),TRINE_TEST_VERSION=$(VERSION)) \
+		bash scripts/test/tier.sh $(@:test-all=round) $(ONLY:%='%')
 else
-	@python3 scripts/test/round.py $(if $(MINUTES),--minutes "$(MINUTES)") \
-		$(if $(filter 1,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") \
-		$(if $(filter soak,$@),--long)
+	@python3 scripts/test/round.py $(@:test-all=round) $(if $(MINUTES),--minutes "$(MINUTES)") \
+		$(if $(filter 1,$(FRESH)),--fresh) $(if $(PART),--part "$(PART)") $(if $(ROUND),--round "$(ROUND)") \
+		$(if $(SHARES),--shares "$(SHARES)" --share "$(SHARE)")
 endif
 
 .PHONY: test-aws

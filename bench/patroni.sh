@@ -3,7 +3,7 @@
 # Usage: bench/patroni.sh TRINE [ROUNDS]
 set -euo pipefail
 here=$(dirname "$0")
-programs=$(bash "$here/../scripts/patroni-for-tests.sh" --program)
+programs=$(bash "$here/../scripts/install.sh" patroni-program)
 work=$(mktemp -d /var/tmp/trine-patroni.XXXXXX)
 trap 'rm -rf "$work"' EXIT
 chown postgres "$work"

@@ -12,4 +12,4 @@ scenarios=(
     primary_and_a_standby_lost_is_refused postgres_is_destroyed the_loss_of_all_machines
 )
 printf '| figure | measured | aim |\n|---|---:|---:|\n'
-bash scripts/test-tier.sh soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'
+bash scripts/test/tier.sh soak --no-capture "${scenarios[@]}" | sed -n 's/^.*figure: //p'

@@ -1,8 +1,7 @@
 #!/usr/bin/env bash
 # Builds with optimization and runs trine-torture with the arguments (see `trine-torture --help`).
 # --record keeps the table, the picture and the numbers in bench/results/.
-# For another version, set TRINE_TEST_MYSQL=/var/cache/trine-mysql-8.4, or put a folder such as
-# /var/cache/trine-postgresql-19/bin first in PATH. The script installs what is missing there.
+# VERSION names a version in tests/lists/versions.txt, such as postgresql-19.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -11,12 +10,15 @@ for a in "$@"; do
     if [ "$a" = --record ]; then arguments+=(--out bench/results); else arguments+=("$a"); fi
 done
 
-needed=(tests) folders=$PATH
+needed=(tests)
 case " $* " in
-    *[\ =]mysql\ *) folders+=:${TRINE_TEST_MYSQL:-/var/cache/trine-mysql} ;;
+    *[\ =]mysql\ *) needed+=(mysql) ;;
     *[\ =]firebird\ * | *-docker\ *) needed=(ci) ;;
 esac
-mapfile -t versions < <(grep -oP '/var/cache/trine-\K(postgresql|mariadb|mysql)[-.0-9]*' <<<"$folders")
-bash scripts/install.sh "${needed[@]}" "${versions[@]}" >/dev/null
+bash scripts/install.sh "${needed[@]}" >/dev/null
+if [[ ${VERSION:-} = *-* ]]; then
+    folder=$(bash scripts/install.sh "$VERSION")
+    export PATH=$folder/bin:$PATH TRINE_TEST_MYSQL=$folder MY_BASEDIR_VERSION=$folder
+fi
 cargo build --release --workspace --bins
 exec bash scripts/hosts/as-root.sh "${CARGO_TARGET_DIR:-target}/release/trine-torture" "${arguments[@]}"

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result};
 use crate::namespace::run;
 use crate::process::{self, Process};
 
-/// The image with this machine's Redis. `scripts/docker-for-tests.sh` makes all images of the tests from
+/// The image with this machine's Redis. `scripts/hosts/docker.sh` makes all images of the tests from
 /// programs of this machine.
 pub const REDIS: &str = "trine-tests/redis:1";
 /// The image with this machine's Python, which contains SQLite. See [`REDIS`].
@@ -30,7 +30,7 @@ impl Docker {
     /// # Errors
     /// Docker can't run on this machine. The error says why.
     pub fn ready() -> Result<Self> {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/docker-for-tests.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../scripts/hosts/docker.sh");
         let said = run(Command::new("bash").arg(script)).context("there is no Docker here")?;
         Ok(Self { socket: said.trim().into() })
     }

@@ -33,6 +33,7 @@ pub mod prometheus;
 pub mod redis;
 pub mod replica;
 pub mod replica_reads;
+pub mod round;
 pub mod scenario;
 mod semisync_scenario;
 pub mod solo;

@@ -46,7 +46,7 @@ pub fn check_mariadb() -> Result<()> {
 /// MySQL is missing.
 pub fn check_mysql() -> Result<()> {
     let server = mysql_folder().join("bin/mysqld");
-    ensure!(server.is_file(), "there is no MySQL here ({}): scripts/mysql-for-tests.sh", server.display());
+    ensure!(server.is_file(), "there is no MySQL here ({}): scripts/install.sh mysql", server.display());
     Ok(())
 }
 

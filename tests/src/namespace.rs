@@ -43,7 +43,8 @@ pub fn missing() -> Vec<String> {
     let mut missing = Vec::new();
     if !rustix::process::geteuid().is_root() {
         missing.push(
-            "root (or a user namespace: scripts/as-root.sh makes one where the system allows it)".into(),
+            "root (or a user namespace: scripts/hosts/as-root.sh makes one where the system allows it)"
+                .into(),
         );
     }
     for (tool, package) in

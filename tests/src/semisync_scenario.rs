@@ -6,18 +6,15 @@ use crate::cluster::{Options, TestDatabase};
 use crate::scenario::{Scenario, scenario};
 
 /// Creates two tests of each function, one on MariaDB and one on MySQL. Each function takes the database as
-/// its argument. The label before the functions is the tier of their tests on MySQL:
-/// `on_both!(slow: a, b; soak: c)`.
+/// its argument.
 #[macro_export]
 macro_rules! on_both {
-    ($($tier:ident: $($name:ident),+ $(,)?);+) => {
+    ($($name:ident),+ $(,)?) => {
         mod mariadb {
-            $($(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mariadb); })+)+
+            $(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mariadb); })+
         }
         mod mysql {
-            $(mod $tier {
-                $(#[test] fn $name() { super::super::$name($crate::cluster::TestDatabase::Mysql); })+
-            })+
+            $(#[test] fn $name() { super::$name($crate::cluster::TestDatabase::Mysql); })+
         }
     };
 }

@@ -251,8 +251,8 @@ impl S3Server {
     /// # Errors
     /// The program can't be installed on this machine.
     pub fn program() -> Result<PathBuf> {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/s3-for-tests.sh");
-        Ok(namespace::run(Command::new("bash").arg(script))?.trim().into())
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/install.sh");
+        Ok(namespace::run(Command::new("bash").arg(script).arg("moto"))?.trim().into())
     }
 
     /// Starts the server in the network of the clients of `cluster`.

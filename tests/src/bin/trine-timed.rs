@@ -1,4 +1,5 @@
-//! Runs one test for nextest, and appends its wall time, processor time, set-up time and result to a table.
+//! Runs one test for nextest with the versions that the round chooses, and appends its wall time, processor
+//! time, set-up time and result to a table.
 //!
 //! Usage: `trine-timed PROGRAM --exact TEST …`, with the table's path in `TRINE_TEST_TIMES`.
 
@@ -23,6 +24,8 @@ fn main() -> Result<ExitCode> {
     // nextest's signals then reach only this process, and the test must end with it.
     let mut command = Command::new("setpriv");
     command.args(["--pdeathsig", "KILL", "setsid"]).args(env::args_os().skip(1));
+    let package = env::var("CARGO_PKG_NAME")?;
+    let versions = trine_tests::round::prepare(&mut command, &package, &test)?.join(" ");
     let table = PathBuf::from(env::var_os("TRINE_TEST_TIMES").context("TRINE_TEST_TIMES is not set")?);
     let set_up_file = table.with_extension(own_id().to_string());
 
@@ -41,13 +44,16 @@ fn main() -> Result<ExitCode> {
     let steps = fs::read_to_string(&set_up_file).unwrap_or_default();
     let set_up = steps.lines().flat_map(str::parse::<f64>).fold(0.0, |sum, step| sum + step);
     let _ = fs::remove_file(set_up_file);
-    let package = env::var("CARGO_PKG_NAME")?;
     let (result, code) = if status.exit_status() == Some(0) {
         ("passed", ExitCode::SUCCESS)
     } else {
         ("failed", ExitCode::FAILURE)
     };
-    append_line(&table, &format!("{wall:.2}\t{processor:.2}\t{set_up:.2}\t{package}\t{test}\t{result}"))?;
+    let times = format!("{wall:.2}\t{processor:.2}\t{set_up:.2}");
+    append_line(&table, &format!("{times}\t{package}\t{test}\t{result}\t{versions}"))?;
+    if !versions.is_empty() {
+        eprintln!("the test was given {versions}");
+    }
     if let Some(signal) = status.terminating_signal() {
         eprintln!("signal {signal} has ended the test");
     }

@@ -170,7 +170,7 @@ impl Options {
     }
 }
 
-/// The directory in which `scripts/mysql-for-tests.sh` installs MySQL: `TRINE_TEST_MYSQL`, or the script's
+/// The directory in which `scripts/install.sh mysql` installs MySQL: `TRINE_TEST_MYSQL`, or the script's
 /// default.
 #[must_use]
 pub fn mysql_folder() -> PathBuf {

@@ -31,7 +31,7 @@ struct Docker {
 
 impl Docker {
     fn start() -> Self {
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/docker-for-tests.sh");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../scripts/hosts/docker.sh");
         let output = Command::new("bash").arg(script).output().unwrap();
         let said = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.success(), "there is no Docker: {}", String::from_utf8_lossy(&output.stderr));

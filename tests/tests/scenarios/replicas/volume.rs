@@ -262,7 +262,7 @@ fn preset_firebird() -> Result<()> {
     follows("firebird", None, &["create table u (v int)"])
 }
 
-/// Needs the programs of `scripts/presets-for-tests.sh`.
+/// Needs the programs of `scripts/install.sh presets`.
 #[test]
 fn preset_mongodb() -> Result<()> {
     let _lock = lock_machine()?;

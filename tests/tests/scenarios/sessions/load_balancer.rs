@@ -21,12 +21,12 @@ const NODE_PORT: u16 = 6434;
 const CLIENT_PORT: u16 = 5000;
 const STATISTICS_PORT: u16 = 7000;
 
-/// The file that `scripts/patroni-for-tests.sh` gets: `TRINE_TEST_PATRONI`, or the script's default.
+/// The file that `scripts/install.sh patroni` gets: `TRINE_TEST_PATRONI`, or the script's default.
 fn patronis_configuration() -> Result<String> {
     let folder = std::env::var_os("TRINE_TEST_PATRONI")
         .map_or_else(|| PathBuf::from("/var/cache/trine-patroni"), PathBuf::from);
     fs::read_to_string(folder.join("haproxy.cfg"))
-        .context("Patroni's haproxy.cfg is not here (scripts/patroni-for-tests.sh)")
+        .context("Patroni's haproxy.cfg is not here (scripts/install.sh patroni)")
 }
 
 /// Replaces the servers in the configuration by these nodes. Everything else stays, also the options of the

@@ -1,5 +1,4 @@
-//! One short life of a cluster on each version of a database that people run, beside the machine's own.
-//! `scripts/test-tier.sh` installs these versions.
+//! One short life of a cluster, which every round runs on each version of a database that people run.
 
 use std::time::Duration;
 
@@ -11,9 +10,16 @@ use trine_tests::{Cluster, Options, checks, scenario};
 
 use crate::sessions::client::{Session, WRITER};
 
-fn check_version(cluster: &Cluster, version: &str) -> Result<()> {
+/// The number in the name of the version that the test was given, such as `8.4`.
+fn given_version() -> Option<String> {
+    Some(std::env::var("TRINE_TEST_VERSION").ok()?.split_once('-')?.1.to_owned())
+}
+
+/// Otherwise each version of the list could be the machine's own server.
+fn check_version(cluster: &Cluster) -> Result<()> {
     let rows = checks::select(cluster, &cluster.writers()?, "select version()", Duration::from_secs(30))?;
-    ensure!(rows[0][0].as_ref().is_some_and(|said| said.starts_with(version)), "not {version}: {rows:?}");
+    let said = rows[0][0].as_deref().context("no version")?.trim_start_matches("PostgreSQL ");
+    ensure!(given_version().is_none_or(|given| said.starts_with(&given)), "another version runs: {said}");
     Ok(())
 }
 
@@ -22,22 +28,19 @@ fn unusual(options: Options) -> Options {
     options.set("engine.parameters.collation_server=utf8mb4_bin").set("engine.parameters.innodb_page_size=8k")
 }
 
-fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str) {
-    let folder = if database == TestDatabase::Mysql { "quick" } else { "bin" };
-    let programs = format!("engine.bin_dir=/var/cache/trine-{name}/{folder}");
-    let mut options = Options::network().with(database).set(&programs);
+fn fails_over_and_is_restored(database: TestDatabase, name: &str) {
+    let mut options = Options::network().with(database);
     if database != TestDatabase::Postgres {
         options = unusual(options);
     }
-    if name == "mysql-8.4" {
+    if database == TestDatabase::Mysql && given_version().as_deref() == Some("8.4") {
         // A clone needs the plugins of its source.
         options = options.set("engine.parameters.mysql_native_password=ON");
     }
-    let name = &name.replace('.', "");
     let store = TestStore::create(name).unwrap();
     scenario(name, &store.options(options.clone()), |s| {
         let cluster = &s.cluster;
-        check_version(cluster, version)?;
+        check_version(cluster)?;
         let writer = s.light_writer()?;
         wait_restorable(cluster)?;
 
@@ -74,34 +77,24 @@ fn fails_over_and_is_restored(database: TestDatabase, name: &str, version: &str)
         store.json(cluster, &["restore", "--to", &time, "--config", &new.config("n1").to_string_lossy()])?;
         new.nodes().iter().try_for_each(|node| new.start_node(&node.name))?;
         new.wait_healthy().with_context(|| new.describe())?;
-        check_version(&new, version)?;
+        check_version(&new)?;
         checks::nothing_lost(&new, &[written])
     });
 }
 
 #[test]
-fn postgres_18() {
-    fails_over_and_is_restored(TestDatabase::Postgres, "postgresql-18", "PostgreSQL 18.");
+fn postgres_lives() {
+    fails_over_and_is_restored(TestDatabase::Postgres, "life-postgres");
 }
 
 #[test]
-fn postgres_19() {
-    fails_over_and_is_restored(TestDatabase::Postgres, "postgresql-19", "PostgreSQL 19");
+fn mariadb_lives() {
+    fails_over_and_is_restored(TestDatabase::Mariadb, "life-mariadb");
 }
 
 #[test]
-fn mariadb_11() {
-    fails_over_and_is_restored(TestDatabase::Mariadb, "mariadb-11", "11.");
-}
-
-#[test]
-fn mysql_8_4() {
-    fails_over_and_is_restored(TestDatabase::Mysql, "mysql-8.4", "8.4.");
-}
-
-#[test]
-fn postgres_17() {
-    fails_over_and_is_restored(TestDatabase::Postgres, "postgresql-17", "PostgreSQL 17.");
+fn mysql_lives() {
+    fails_over_and_is_restored(TestDatabase::Mysql, "life-mysql");
 }
 
 #[test]
@@ -130,9 +123,4 @@ fn mysql_refuses_a_delete_that_would_stop_both_standbys_and_is_mended_after_one(
         cluster.wait_healthy()?;
         cluster.trine_ok(&["verify"]).map(drop)
     });
-}
-
-#[test]
-fn mysql_8_0() {
-    fails_over_and_is_restored(TestDatabase::Mysql, "mysql-8.0", "8.0.");
 }

@@ -39,7 +39,7 @@ const WITHIN: Duration = Duration::from_secs(60);
 
 /// The program of a release.
 pub(crate) fn release(name: &str) -> Result<PathBuf> {
-    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/previous-version.sh");
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scripts/build/previous-version.sh");
     Ok(run(Command::new("bash").arg(script).arg(name))?.trim().into())
 }
 

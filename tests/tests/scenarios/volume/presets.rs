@@ -1,4 +1,4 @@
-//! The presets for MongoDB and Valkey, with the programs of `scripts/presets-for-tests.sh`.
+//! The presets for MongoDB and Valkey, with the programs of `scripts/install.sh presets`.
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::machine_lock::lock_machine;

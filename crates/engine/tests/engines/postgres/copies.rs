@@ -284,7 +284,7 @@ async fn a_load_is_no_difference(bin: &str, has_checksums: bool) {
     assert_eq!([n1, n2, n3].map(|node| node.engine.damage()), [None, None, None]);
 }
 
-/// `scripts/postgres-for-tests.sh` installs these versions.
+/// `scripts/install.sh` installs these versions.
 const POSTGRES_18: &str = "/var/cache/trine-postgresql-18/bin";
 const POSTGRES_19: &str = "/var/cache/trine-postgresql-19/bin";
 

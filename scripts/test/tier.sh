@@ -1,20 +1,19 @@
 #!/usr/bin/env bash
 # Installs what the chosen tests need, runs each in a process of its own, and names the most expensive ones.
-# Usage: test-tier.sh gate|slow|soak [--list] [ARGUMENTS OF NEXTEST, such as parts of the tests' names]
-#        test-tier.sh --check    (only tries whether this user has the privileges)
+# Usage: tier.sh gate|round|soak [--list] [ARGUMENTS OF NEXTEST, such as parts of the tests' names]
+#        tier.sh --check    (only tries whether this user has the privileges)
 #
-# gate is tests/gate.txt. slow has all tests but those in a module `soak`, and soak has all, on a real disk.
+# gate is tests/lists/gate.txt. round has all tests, and soak has them in long doses, on a real disk.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 say() { printf '\n==> [%d:%02d] %s\n' $((SECONDS / 60)) $((SECONDS % 60)) "$*" >&2; }
 die() { echo "error: $*" >&2; exit 2; }
-bash scripts/as-root.sh unshare --ipc --net --mount true 2>/dev/null ||
+bash scripts/hosts/as-root.sh unshare --ipc --net --mount true 2>/dev/null ||
     die "these tests need root with CAP_SYS_ADMIN and CAP_NET_ADMIN. \`make test\` needs no privileges"
 case ${1:-} in
     --check) exit ;;
-    gate | slow | soak) tier=$1 ;;
-    ci) tier=slow ;;
-    *) die "the tier is gate, slow or soak" ;;
+    gate | round | soak) tier=$1 ;;
+    *) die "the tier is gate, round or soak" ;;
 esac
 shift
 # The databases' user must reach the tests' folders, and no test may find a real cluster.
@@ -24,7 +23,7 @@ target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 
 bash scripts/install.sh tests >&2
 if ! cargo nextest --version >/dev/null 2>&1; then
-    if nextest=$(bash scripts/conda-tool.sh cargo-nextest 0.9); then
+    if nextest=$(bash scripts/install.sh cargo-nextest); then
         PATH=$PATH:${nextest%/*}
     else
         cargo install --locked --debug cargo-nextest@0.9.143
@@ -39,13 +38,13 @@ list() {
         (.testcases | map_values(select(.["filter-match"].status == "matches")) | keys[])'
 }
 if [ "$tier" = gate ]; then
-    all=$(list) filter='none()'
-    while read -r package name; do
-        # A renamed test must not drop out of the gate unnoticed.
-        grep -q "^$package $name" <<<"$all" || die "tests/gate.txt names $name, which $package does not have"
-        filter+=" or package(=$package) and test(/^$name/)"
-    done < <(grep '^[^#]' tests/gate.txt)
-    options+=(-E "$filter")
+    # A renamed test must not drop out of a list unnoticed.
+    all=$(list)
+    while IFS=: read -r file line; do
+        grep -q "^$line" <<<"$all" || die "$file names '$line', and there is no such test"
+    done < <(grep -r --exclude=versions.txt '^[^#]' tests/lists)
+    filter=$(sed -En 's,^([^# ]+) (.*), or package(=\1) and test(/^\2/),p' tests/lists/gate.txt)
+    options+=(-E "none()$filter")
 fi
 if [ "${1:-}" = --list ]; then
     list "${@:2}"
@@ -58,26 +57,29 @@ chosen=$(list "${choice[@]}")
 has() { grep -qE "$1" <<<"$chosen"; }
 
 say "Installing other servers and versions"
-bash scripts/mysql-for-tests.sh
-if [ "$tier" = soak ] || { [ "$tier" = slow ] && has '[ :]slow::'; }; then
-    bash scripts/install.sh ci deb machines
-    for other in --mariadb 8.0 8.4; do bash scripts/mysql-for-tests.sh "$other"; done
-    for version in 17 18 19; do bash scripts/postgres-for-tests.sh "$version"; done
-    bash scripts/patroni-for-tests.sh
-    bash scripts/cloud-init-for-tests.sh
-    for server in moto localbucket s3rver azurite; do bash scripts/s3-for-tests.sh "$server"; done
-    bash scripts/drivers-for-tests.sh
+bash scripts/install.sh mysql postgresql-18 >/dev/null
+if [ "$tier" != gate ]; then
+    mapfile -t versions < <(grep '^[^#]' tests/lists/versions.txt | grep -oE '[a-z]+-[0-9.]+')
+    bash scripts/install.sh ci deb machines "${versions[@]}" patroni cloud-init drivers \
+        moto localbucket s3rver azurite >/dev/null
     # Each of these takes minutes.
-    ! has soak:: || bash scripts/presets-for-tests.sh
-    ! has soak:: || bash scripts/patroni-for-tests.sh --program
-    ! has ::package:: || bash scripts/machines.sh prepare
-    ! has '::versions::.*release|mixed_cluster' || bash scripts/previous-version.sh --build
+    ! has preset || bash scripts/install.sh presets
+    ! has patroni_cluster || bash scripts/install.sh patroni-program
+    ! has ::package:: || bash scripts/hosts/machines.sh prepare
+    ! has release\|mixed_cluster || bash scripts/build/previous-version.sh --build
 fi
-! has ::versions:: || bash scripts/previous-version.sh --build-latest
+! has ::releases:: || bash scripts/build/previous-version.sh --build-latest
 
 # A cluster's agents take their share of the processors first, however little its test gets done. So more
 # clusters than processors starve each other.
 at_once=${TRINE_TESTS_AT_ONCE:-$(nproc)}
+if [ "$tier" != gate ]; then
+    # With optimized programs, a scenario waits for a third of its time.
+    say "Building the optimized programs"
+    cargo build --release --workspace --bins
+    export TRINE_BIN=${TRINE_BIN:-$target/release/trine} TRINE_CLIENT_BIN=$target/release/trine-client
+    at_once=${TRINE_TESTS_AT_ONCE:-$(($(nproc) * 3 / 2))}
+fi
 # The load of one test must not stretch the time limits of another.
 export TRINE_TEST_STRAIN=${TRINE_TEST_STRAIN-1}
 # A scenario takes half the time in memory, and shows the same: its power-off is a kill, which no unflushed
@@ -94,14 +96,14 @@ if [ "$tier" != soak ] && [ -z "${TRINE_TEST_DIR:-}" ] && [ "$(id -u)" -eq 0 ] &
 fi
 
 export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
-printf 'wall\tcpu\tset-up\tpackage\ttest\tresult\n' >"$TRINE_TEST_TIMES"
+printf 'wall\tcpu\tset-up\tpackage\ttest\tresult\tversions\n' >"$TRINE_TEST_TIMES"
 host=$(rustc -vV | sed -n 's/^host: //p')
 say "Testing"
 failed=0
 # A killed PostgreSQL leaves a System V segment behind, and a machine has only 4096 of them.
-NEXTEST_TEST_THREADS=$at_once bash scripts/as-root.sh cargo nextest run "${options[@]}" \
+NEXTEST_TEST_THREADS=$at_once bash scripts/hosts/as-root.sh cargo nextest run "${options[@]}" \
     --config "target.$host.runner=['unshare', '--ipc', '$target/debug/trine-timed']" "$@" || failed=1
-[ "$tier" = gate ] || bash scripts/docker-for-tests.sh down || true
+[ "$tier" = gate ] || bash scripts/hosts/docker.sh down || true
 # The folders of failed scenarios stay until the next run.
 if [ -n "$memory" ] && [ "$failed" -eq 0 ] && [ -z "${TRINE_TEST_KEEP:-}" ]; then umount "$memory" || true; fi
 say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"

@@ -1,21 +1,24 @@
-"""Runs all_tests.py in a repository whose tests are stand-ins."""
+"""Runs round.py in a repository whose tests are stand-ins."""
 
 import os
+import shutil
 import subprocess
 import sys
 import tempfile
 import unittest
 from pathlib import Path
 
+HERE = Path(__file__).resolve().parent
 TIER = r"""
 [ "$1" != --check ] || exit 0
 [ "$2" != --list ] || exec cat names
 [ ! -e cannot-install ] || exit 1
-echo header >target/test-times-slow.tsv
+echo header >target/test-times-round.tsv
 for name in $(grep -oP 'test\(=\K\w+' <<<"$3"); do
     echo "$name" >>ran
+    echo "$TRINE_TEST_ROUND" >target/number
     case $name in hangs) continue ;; fails) result=failed ;; *) result=passed ;; esac
-    printf '1\t1\t0\tp\t%s\t%s\n' "$name" "$result" >>target/test-times-slow.tsv
+    printf '1\t1\t0\tp\t%s\t%s\t\n' "$name" "$result" >>target/test-times-round.tsv
 done
 """
 
@@ -25,8 +28,9 @@ class Rounds(unittest.TestCase):
         folder = tempfile.TemporaryDirectory()
         self.addCleanup(folder.cleanup)
         self.dir, self.env = Path(folder.name), {"PATH": os.environ["PATH"]}
-        (self.dir / "scripts").mkdir()
-        (self.dir / "scripts/test-tier.sh").write_text(TIER)
+        (self.dir / "scripts/test").mkdir(parents=True)
+        (self.dir / "scripts/test/tier.sh").write_text(TIER)
+        shutil.copytree(HERE.parents[1] / "tests/lists", self.dir / "tests/lists")
         (self.dir / ".gitignore").write_text("ran\ntarget\n")
         commit = "touch names; git init -q; git add .; git -c user.name=t -c user.email=t commit -qm t"
         subprocess.check_call(commit, shell=True, cwd=self.dir, env=self.env)
@@ -35,20 +39,34 @@ class Rounds(unittest.TestCase):
         """Returns the exit code, and the tests that ran."""
         (self.dir / "names").write_text("".join(f"p {name}\n" for name in names))
         (self.dir / "ran").write_text("")
-        command = [sys.executable, Path(__file__).resolve().parents[1] / "all_tests.py", "--part=slow"]
-        command += options
+        command = [sys.executable, HERE / "round.py", "round", "--part=scenarios", *options]
         done = subprocess.run(command, cwd=self.dir, env=self.env, capture_output=True, check=False)
-        return done.returncode, (self.dir / "ran").read_text().split()
+        return done.returncode, sorted((self.dir / "ran").read_text().split())
 
     def test_slices_run_each_test_once(self):
-        names = [f"t{n}" for n in range(5 * os.cpu_count())]
+        names = [f"t{n:04}" for n in range(9 * os.cpu_count())]
         _, first = self.slice(names, "--minutes=0")
         self.assertTrue(0 < len(first) < len(names))
-        with (self.dir / "target/test-all-slow.tsv").open("a") as record:
+        with (self.dir / "target/round-scenarios.tsv").open("a") as record:
             record.write("pass")
-        self.assertEqual(self.slice(names), (0, names[len(first) :]))
+        self.assertEqual(self.slice(names), (0, [name for name in names if name not in first]))
         self.assertEqual(self.slice(names, "--minutes=0"), (0, first), "a new round begins")
         self.assertEqual(self.slice(names, "--fresh"), (0, names))
+
+    def test_each_round_has_the_next_number(self):
+        def number(names, *options):
+            self.slice(names, *options)
+            return int((self.dir / "target/number").read_text())
+
+        self.assertEqual([number(["good"]), number(["fails"]), number(["fails", "good"])], [1, 2, 2])
+        self.assertEqual(self.slice(["other"], "--round=9"), (1, []))
+        self.assertEqual([number(["good"], "--fresh"), number(["good"], "--round=9")], [3, 9])
+
+    def test_shares_divide_the_tests(self):
+        names = [f"t{n:02}" for n in range(20)]
+        shares = [self.slice(names, "--shares=3", f"--share={share}")[1] for share in (1, 2, 3)]
+        self.assertTrue(all(shares))
+        self.assertEqual(sorted(name for share in shares for name in share), names)
 
     def test_a_failure_stays_until_the_sources_change(self):
         names = ["fails", "good", "hangs"]
