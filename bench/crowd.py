@@ -93,17 +93,17 @@ async def next_answers(sessions: list[Session], *, at_once: bool = False) -> tup
     return first, max(s.answered for s in sessions)
 
 
-async def prepare_plain(program: Path, address: Address, limit: int, folder: Path) -> list[str | Path]:
+def prepare_plain(program: Path, address: Address, limit: int, folder: Path) -> list[str | Path]:
     """Creates a plain server's data, and returns the command that starts it."""
     data, user = folder / "data", folder.owner()
     options = [f"--port={address.port}", f"--max_connections={limit}"]
     if address.engine == "postgres":
-        await run(program.with_name("initdb"), data, "--no-sync", "--auth-host=scram-sha-256", user=user)
+        run(program.with_name("initdb"), data, "--no-sync", "--auth-host=scram-sha-256", user=user)
         sql = f"create user app password '{address.password}'\ncreate database app owner app\n"
-        await run(program, "--single", "-D", data, "postgres", input=sql, user=user)
+        run(program, "--single", "-D", data, "postgres", input=sql, user=user)
         return [program, "-D", data, "-k", folder, "-h", address.host, *options]
     basics = ["--no-defaults", f"--datadir={data}", "--skip-name-resolve"]
-    await run("mariadb-install-db", *basics, "--skip-test-db", user=user)
+    run("mariadb-install-db", *basics, "--skip-test-db", user=user)
     sql = f"create database app;\ngrant all on app.* to app identified by '{address.password}';\n"
     (folder / "init.sql").write_text(sql)
     files = [f"--init-file={folder}/init.sql", f"--socket={folder}/socket"]
@@ -117,7 +117,7 @@ async def control(node: Any, address: Address, count: int, limit: int) -> float:
     log = await asyncio.to_thread(open, "plain.log", "a")
     with log, tempfile.TemporaryDirectory(dir=Path.cwd()) as folder:
         shutil.chown(folder, user)
-        command = await prepare_plain(program, address, limit, Path(folder))
+        command = prepare_plain(program, address, limit, Path(folder))
         # A session of its own gives it a scheduling group apart from the clients, as the nodes have.
         server = await asyncio.create_subprocess_exec(*command, user=user, stderr=log, start_new_session=True)
         try:
@@ -144,7 +144,7 @@ async def switchover(cluster: Cluster, sessions: list[Session]) -> list[str]:
     for session in sessions:
         session.logins, session.longest_wait = 0, 0
     began = time.monotonic()
-    await cluster.trine("switchover")
+    await asyncio.to_thread(cluster.trine, "switchover")
     took = time.monotonic() - began
     await next_answers(sessions)
     errors = [session.error for session in sessions if session.logins]
@@ -153,23 +153,23 @@ async def switchover(cluster: Cluster, sessions: list[Session]) -> list[str]:
     return [f"{took:.2f} s", f"{max(s.longest_wait for s in sessions):.2f} s", str(len(errors))]
 
 
-async def measure(cluster: Cluster, count: int, limit: int, *, with_failover: bool) -> None:
+async def measure(cluster: Cluster, engine: str, count: int, limit: int, *, with_failover: bool) -> None:
     # The clients use the first primary's node, which is a standby's by the time of the kill.
-    address = await cluster.address((await cluster.nodes("primary"))[0], WRITER_PORT)
+    address = Address(engine, cluster.nodes("primary")[0]["address"], WRITER_PORT, cluster.password())
     async with crowd(address, count) as sessions:
         for _ in range(2):
             await next_answers(sessions)
         own, machine = time.process_time(), machine_time()
         cells = await switchover(cluster, sessions)
         if with_failover:
-            [victim] = await cluster.nodes("primary")
+            [victim] = await asyncio.to_thread(cluster.nodes, "primary")
             killed = time.monotonic()
-            await cluster.trine("local", "kill-node", victim["name"])
+            await asyncio.to_thread(cluster.trine, "local", "kill-node", victim["name"])
             first, last = await next_answers(sessions, at_once=True)
         share = (time.process_time() - own) / (machine_time() - machine)
     if with_failover:
-        await cluster.trine("local", "start-node", victim["name"])
-        [primary] = await cluster.nodes("primary")
+        await asyncio.to_thread(cluster.trine, "local", "start-node", victim["name"])
+        [primary] = await asyncio.to_thread(cluster.nodes, "primary")
         plain = await control(primary, replace(address, port=PLAIN_PORT), count, limit)
         cells += [f"{seconds:.2f} s" for seconds in (last - killed, last - first, plain)]
         cells.append(f"{(last - first) / plain:.2f}" if plain else "")
@@ -183,11 +183,11 @@ async def main(args: argparse.Namespace) -> None:
     titles.append("clients' share of processor time")
     limit = max(args.sessions) + 500
     limits = [f"{key}.max_connections={limit}" for key in ("engine.parameters", "endpoint")]
-    async with local_cluster(args, *limits) as cluster:
+    with local_cluster(args, *limits) as cluster:
         print_row(*titles)
         print("|" + "---:|" * len(titles))
         for count in args.sessions:
-            await measure(cluster, count, limit, with_failover=not args.no_failover)
+            await measure(cluster, args.engine, count, limit, with_failover=not args.no_failover)
 
 
 if __name__ == "__main__":

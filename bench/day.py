@@ -1,15 +1,12 @@
 """Leads a cluster of PostgreSQL through a day of work at one size, under writes. Prints a row for each step.
 
-Needs root, psycopg2, and PostgreSQL 17 and 18 from scripts/postgres-for-tests.sh. The disk needs about six
+Needs root, psycopg2, and PostgreSQL 17 and 18 from scripts/install.sh. The disk needs about six
 times the data. Usage: unshare -n python3 day.py TRINE GIB
 """
 
 import itertools
-import json
 import os
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Iterator
@@ -18,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 import psycopg2  # type: ignore[import-untyped]
+from cluster import Cluster, run, workspace
 
 TRINE, GIB = os.path.abspath(sys.argv[1]), float(sys.argv[2])
 PROGRAMS = "/var/cache/trine-postgresql-17/bin"
@@ -28,24 +26,9 @@ ROW = "repeat(' ', 900) || (select string_agg(md5(n || '-' || i), '') from gener
 acknowledged: list[tuple[int, float]] = []
 
 
-def trine(*arguments: str) -> str:
-    done = subprocess.run([TRINE, *arguments], capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise OSError(f"trine {arguments[0]} has failed: {done.stderr}")
-    return done.stdout
-
-
-def ask(*arguments: str) -> Any:
-    return json.loads(trine(*arguments, "--dir", "c", "--json"))
-
-
-def wait_healthy() -> None:
-    while True:
-        with suppress(OSError):
-            status = ask("status")
-            if status["health"] == "healthy" and all((n["lag_bytes"] or 0) < 2**24 for n in status["nodes"]):
-                return
-        time.sleep(0.5)
+def has_caught_up() -> bool:
+    status = cluster.status()
+    return status.get("health") == "healthy" and all((n["lag_bytes"] or 0) < 2**24 for n in status["nodes"])
 
 
 def sql(statement: str) -> Any:
@@ -89,7 +72,7 @@ def step(name: str) -> Iterator[None]:
 
     threading.Thread(target=watch_memory, daemon=True).start()
     yield
-    wait_healthy()
+    cluster.wait(has_caught_up)
     took = time.monotonic() - began
     ended.set()
     times = [at for _, at in acknowledged[first:]] + [time.monotonic()]
@@ -98,7 +81,7 @@ def step(name: str) -> Iterator[None]:
 
 
 def standby() -> str:
-    return str(next(node["name"] for node in ask("status")["nodes"] if node["role"] == "standby"))
+    return str(next(node["name"] for node in cluster.status()["nodes"] if node["role"] == "standby"))
 
 
 def live() -> None:
@@ -111,31 +94,31 @@ def live() -> None:
     with step("index"):
         sql("create index on big (n)")
     with step("backup"):
-        trine("backup", "--dir", "c", "--full")
+        cluster.trine("backup", "--full")
     with step("a standby is away while a tenth of the rows change"):
         away = standby()
-        trine("local", "kill-node", away, "--dir", "c")
+        cluster.trine("local", "kill-node", away)
         sql(f"update big set n = n where n < {ROWS // 10}")
-        trine("local", "start-node", away, "--dir", "c")
+        cluster.trine("local", "start-node", away)
     with step("failover"):
-        status = ask("status")
-        trine("local", "kill-node", status["primary"], "--dir", "c")
+        status = cluster.status()
+        cluster.trine("local", "kill-node", status["primary"])
         sql_again("select")
-        trine("local", "start-node", status["primary"], "--dir", "c")
-    events = trine("events", "--dir", "c", "--after", "0")
+        cluster.trine("local", "start-node", status["primary"])
+    events = cluster.trine("events", "--after", "0")
     assert "needs a whole new copy" not in events, events
     with step("rebuild"):
-        trine("node", "rebuild", standby(), "--dir", "c", *LONG)
+        cluster.trine("node", "rebuild", standby(), *LONG)
     with step("restore"):
         place = ["--out", "restored", "--node", "r=127.0.0.9,zone=a", "--set", f"engine.bin_dir={PROGRAMS}"]
-        trine("restore", "--from", f"file://{os.getcwd()}/store", "--key-file", "store.key", *place)
-        subprocess.run(["rm", "-r", "restored"], check=True)
+        run(TRINE, "restore", "--from", f"file://{os.getcwd()}/store", "--key-file", "store.key", *place)
+        run("rm", "-r", "restored")
     with step("major upgrade, with its rehearsal and backup"):
-        trine("upgrade", "--major", "18", "--dir", "c", "--yes", *LONG)
+        cluster.trine("upgrade", "--major", "18", "--yes", *LONG)
     written = {row for row, _ in acknowledged}
     lost = written - {row for (row,) in sql("select n from ledger")}
     assert not lost and sql("select count(*) from big") == [(ROWS,)], lost
-    print(f"\nNone of {len(written)} commits was lost.", trine("availability", "--dir", "c"), sep="\n")
+    print(f"\nNone of {len(written)} commits was lost.", cluster.trine("availability"), sep="\n")
 
 
 def sql_again(statement: str) -> None:
@@ -146,26 +129,21 @@ def sql_again(statement: str) -> None:
         time.sleep(0.1)
 
 
-subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
-    os.chmod(work, 0o755)
-    os.chdir(work)
+with workspace() as work:
+    cluster = Cluster(TRINE)
     os.mkdir("store")
-    trine("store", "create-key", "store.key")
+    run(TRINE, "store", "create-key", "store.key")
     settings = [f"store.url=file://{work}/store", f"store.key_file={work}/store.key"]
     settings += [f"engine.bin_dir={PROGRAMS}", "engine.machine_percent=100", "store.verify_every_h=0"]
     # Three nodes share one disk.
     settings += ["engine.parameters.max_wal_size=1GB"]
     try:
-        trine("local", "up", "--dir", "c", *(f"--set={setting}" for setting in settings))
-        uri = ask("endpoints")["writer"]
+        uri = cluster.up(*settings)
         sql("create table ledger (n int primary key)")
         threading.Thread(target=write, daemon=True).start()
         time.sleep(1)
         live()
     except BaseException:
         with suppress(OSError):
-            print(trine("events", "--dir", "c"), file=sys.stderr)
+            print(cluster.trine("events"), file=sys.stderr)
         raise
-    finally:
-        trine("local", "down", "--dir", "c")

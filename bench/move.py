@@ -6,16 +6,18 @@ Usage: bench/move.py TRINE postgres|mariadb [MEGABYTES [SMALL_TABLES]]
 """
 
 import json
+import os
 import shlex
 import signal
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+
+from cluster import Cluster, run, wait, workspace
 
 LARGE_TABLES = 5
 ROW_BYTES = 1000
@@ -60,12 +62,17 @@ SOURCES = {
 }
 
 
-def wait(is_so: Callable[[], object]) -> None:
-    while True:
-        with suppress(subprocess.CalledProcessError):
-            if is_so():
-                return
-        time.sleep(1)
+def shell(command: str, text: str = "") -> str:
+    return run("bash", "-o", "pipefail", "-c", command, input=text)
+
+
+@contextmanager
+def running(command: str) -> Iterator[None]:
+    with subprocess.Popen(f"exec {command} >>log 2>&1", shell=True) as process:
+        try:
+            yield
+        finally:
+            process.send_signal(signal.SIGINT if command.startswith("postgres") else signal.SIGTERM)
 
 
 def timed(work: Callable[[], object]) -> float:
@@ -82,29 +89,16 @@ def worker_megabytes(agents: list[int]) -> int:
     return int((worker / "status").read_text().split("VmHWM:")[1].split()[0]) // 1000
 
 
-def measure(folder: str, trine: str, source: Source, megabytes: int, tables: int) -> dict[str, float]:
-    def run(command: str, text: str = "") -> str:
-        words = ["bash", "-o", "pipefail", "-c", command]
-        return subprocess.check_output(words, cwd=folder, input=text, text=True)
-
-    @contextmanager
-    def running(command: str) -> Iterator[int]:
-        with subprocess.Popen(f"exec {command} >>log 2>&1", shell=True, cwd=folder) as process:
-            try:
-                yield process.pid
-            finally:
-                process.send_signal(signal.SIGINT if command.startswith("postgres") else signal.SIGTERM)
-
+def measure(cluster: Cluster, source: Source, megabytes: int, tables: int) -> dict[str, float]:
     def status(*keys: str) -> object:
-        found = json.loads(run(f"{trine} status --json --dir new/n1 || true") or "{}")
+        found = cluster.status()
         for key in keys:
             found = (found or {}).get(key)
         return found
 
-    with ExitStack() as stack:
-        run(source.create)
-        stack.enter_context(running(source.serve))
-        wait(lambda: run(source.client, "create database shop; select 1"))
+    shell(source.create)
+    with running(source.serve):
+        wait(lambda: shell(source.client, "create database shop; select 1"))
         counts = [megabytes * 1_000_000 // ROW_BYTES // LARGE_TABLES] * LARGE_TABLES + [10] * tables
         script = (
             f"create table t{n} (id serial primary key, k int, body text); insert into t{n} (k, body) select "
@@ -112,36 +106,34 @@ def measure(folder: str, trine: str, source: Source, megabytes: int, tables: int
             f"create index k{n} on t{n} (k);"
             for n, count in enumerate(counts)
         )
-        run(f"{source.client} shop", "\n".join([*script, source.settle]))
-        nodes = " ".join(f"--node n{n}=127.0.9.{n},zone=z{n}" for n in (1, 2, 3))
-        shared = "--set engine.machine_percent=0 --set timing.profile=wan"
-        run(f"{trine} init --cluster new --out new {nodes} {shared} --follow {source.follow}")
-        commands = (f"{trine} agent --config new/n{n}/trine.toml" for n in (1, 2, 3))
-        agents = [stack.enter_context(running(command)) for command in commands]
-        wait(lambda: status("site", "comparison"))
+        shell(f"{source.client} shop", "\n".join([*script, source.settle]))
+        shared = ["--set=engine.machine_percent=0", "--set=timing.profile=wan"]
+        cluster.init([f"127.0.9.{n}" for n in (1, 2, 3)], *shared, "--follow", *source.follow.split())
+        for name in ("n1", "n2", "n3"):
+            cluster.start_node(name)
+        wait(lambda: status("site", "comparison"), 1)
         figures = {
-            "copy_s": timed(lambda: wait(lambda: status("site", "lag_seconds") is not None)),
-            "comparison_s": timed(lambda: wait(lambda: status("site", "comparison", "is_complete"))),
-            "worker_mb": worker_megabytes(agents),
+            "copy_s": timed(lambda: wait(lambda: status("site", "lag_seconds") is not None, 1)),
+            "comparison_s": timed(lambda: wait(lambda: status("site", "comparison", "is_complete"), 1)),
+            "worker_mb": worker_megabytes([agent.pid for agent in cluster.agents]),
             "estimate_s": int(str(status("site", "comparison", "pause_ms"))) / 1000,
         }
-        run(source.client, source.close)
-        figures["pause_s"] = timed(lambda: run(f"{trine} promote --wait 1m --dir new/n1"))
+        shell(source.client, source.close)
+        figures["pause_s"] = timed(lambda: cluster.trine("promote", "--wait", "1m"))
         wait(lambda: status("site") is None)
-        primary = f"--config new/{status('primary')}/trine.toml"
-        run(f"{trine} sql {primary}", "drop database shop")
-        figures["dump_s"] = timed(lambda: run(f"{source.dump} | {trine} import - {primary}"))
+        trine, primary = shlex.quote(cluster.program), f"--config new/{status('primary')}/trine.toml"
+        shell(f"{trine} sql {primary}", "drop database shop")
+        figures["dump_s"] = timed(lambda: shell(f"{source.dump} | {trine} import - {primary}"))
         figures["ratio"] = round((figures["copy_s"] + figures["comparison_s"]) / figures["dump_s"], 2)
         return figures
 
 
 def main(trine: str, engine: str, megabytes: str = "5000", tables: str = "0") -> None:
-    with tempfile.TemporaryDirectory() as folder:
-        program = shlex.quote(str(Path(trine).resolve()))
-        print(json.dumps(measure(folder, program, SOURCES[engine], int(megabytes), int(tables))))
+    with workspace():
+        print(json.dumps(measure(Cluster(trine, "new"), SOURCES[engine], int(megabytes), int(tables))))
 
 
 if __name__ == "__main__":
     if not 3 <= len(sys.argv) <= 5:
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    main(os.path.abspath(sys.argv[1]), *sys.argv[2:])

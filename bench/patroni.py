@@ -13,7 +13,6 @@ import subprocess
 import sys
 import threading
 import time
-import tomllib
 from collections import defaultdict
 from collections.abc import Callable
 from contextlib import closing, suppress
@@ -23,6 +22,8 @@ from typing import Any
 
 import psutil  # type: ignore[import-untyped]
 import psycopg2  # type: ignore[import-untyped]
+from cluster import Cluster, run
+from cluster import wait as wait_for
 
 TRINE, WORK, ROUNDS = sys.argv[1], Path(sys.argv[2]), int(sys.argv[3])
 FAULTS = ["switchover", "database killed", "node lost", "node silent"]
@@ -41,16 +42,9 @@ FASTEST = {
 TLS = {"ssl": "on", "ssl_cert_file": str(WORK / "server.pem"), "ssl_key_file": str(WORK / "server.key")}
 
 
-def run(*command: str | Path) -> str:
-    done = subprocess.run(command, capture_output=True, text=True, check=False)
-    if done.returncode != 0:
-        raise OSError(f"{command[0]} has failed: {done.stderr}")
-    return done.stdout.strip()
-
-
-def spawn(*command: str | Path, node: str | None = None, user: str = "postgres") -> subprocess.Popen[bytes]:
+def spawn(*command: str | Path, node: str | None = None) -> subprocess.Popen[bytes]:
     prefix = ["nsenter", f"--net=/run/netns/{node}"] if node else []
-    prefix += ["setpriv", f"--reuid={user}", f"--regid={user}", "--init-groups"]
+    prefix += ["setpriv", "--reuid=postgres", "--regid=postgres", "--init-groups"]
     with (WORK / "log").open("a") as log:
         return subprocess.Popen([*prefix, *command], stdout=log, stderr=log, start_new_session=True)
 
@@ -82,12 +76,10 @@ def kill_node(node: str) -> None:
 
 
 def wait(is_done: Callable[[], object]) -> None:
-    for _ in range(400):
-        with suppress(OSError):
-            if is_done():
-                return
-        time.sleep(0.5)
-    raise TimeoutError((WORK / "log").read_text()[-5000:])
+    try:
+        wait_for(is_done, patience=200)
+    except TimeoutError as error:
+        raise TimeoutError(*(log.read_text()[-5000:] for log in WORK.glob("*log"))) from error
 
 
 def kill_database(data: Path) -> None:
@@ -97,47 +89,40 @@ def kill_database(data: Path) -> None:
             process.kill()
 
 
-class Trine:
+class Trine(Cluster):
     def __init__(self) -> None:
-        self.nodes = add_machines(1)
-        self.folders = {node: WORK / f"trine/n{n}" for n, node in enumerate(self.nodes, 1)}
-        members = (f"--node={folder.name}={node},zone={folder.name}" for node, folder in self.folders.items())
+        super().__init__(TRINE, "bench")
+        self.names = dict(zip(add_machines(1), ("n1", "n2", "n3"), strict=True))
         # All servers have PostgreSQL's own sizes.
-        same = "--set=engine.machine_percent=0"
-        run(TRINE, "init", "--cluster", "bench", "--out", WORK / "trine", same, *members)
-        secrets = tomllib.loads((WORK / "trine/n1/secrets.toml").read_text())
-        os.environ["TRINE_TOKEN"] = secrets["api_token"]
-        for node in self.nodes:
+        self.init(list(self.names), "--set=engine.machine_percent=0")
+        self.target = [f"--api=https://{node}:6400" for node in self.names]
+        self.target += [f"--ca={self.folder}/ca/ca.pem", f"--token-file={self.folder}/n1/secrets.toml"]
+        for node in self.names:
             self.start(node)
-        wait(self.is_healthy)
-        (WORK / "trine.cfg").write_text(self.command("endpoints", "--for", "haproxy") + "\n")
+        self.wait_healthy()
+        (WORK / "trine.cfg").write_text(self.trine("endpoints", "--for", "haproxy") + "\n")
         spawn("haproxy", "-f", "trine.cfg")
 
     def start(self, node: str) -> None:
-        spawn(TRINE, "agent", "--config", self.folders[node] / "trine.toml", node=node, user="root")
-
-    def command(self, *words: str) -> str:
-        apis = (f"--api=https://{node}:6400" for node in self.nodes)
-        return run(TRINE, *words, *apis, "--ca", WORK / "trine/ca/ca.pem")
+        self.start_node(self.names[node], ["nsenter", f"--net=/run/netns/{node}", "setsid"])
 
     def printed_uri(self) -> str:
-        return self.command("endpoints").split()[1]
+        return self.trine("endpoints").split()[1]
 
     def haproxy_uri(self) -> str:
-        return self.command("endpoints", "--for", "libpq", "--host", "127.0.0.1:7432")
+        return self.trine("endpoints", "--for", "libpq", "--host", "127.0.0.1:7432")
 
     def is_healthy(self) -> bool:
-        return bool(json.loads(self.command("status", "--json"))["health"] == "healthy")
+        return bool(self.status().get("health") == "healthy")
 
     def primary(self) -> str:
-        name = json.loads(self.command("status", "--json"))["primary"]
-        return next(node for node, folder in self.folders.items() if folder.name == name)
+        return str(self.nodes("primary")[0]["address"])
 
     def data(self, node: str) -> Path:
-        return self.folders[node] / "data"
+        return self.folder / self.names[node] / "data"
 
     def switchover(self) -> None:
-        self.command("switchover")
+        self.trine("switchover")
 
 
 class Patroni:

@@ -41,7 +41,7 @@ def tool(address: Address) -> list[str]:
 async def prepare(writer: Address, readers: list[Address]) -> None:
     async with connect(writer) as client:
         await client.query("create table counters (id int primary key, n int)")
-        await run(*tool(writer), "--initialize" if writer.engine == "postgres" else "prepare")
+        run(*tool(writer), "--initialize" if writer.engine == "postgres" else "prepare")
         await client.query("insert into counters values " + ",".join(f"({i}, 0)" for i in range(WRITERS + 1)))
     for reader in readers:
         async with connect(reader) as client:
@@ -57,7 +57,7 @@ async def read_rate(address: Address, clients: int, seconds: int, *, prepared: b
         mode = "auto" if prepared else "disable"
         options = [f"--threads={clients}", f"--time={seconds}", f"--db-ps-mode={mode}", "run"]
         pattern = r"transactions: +\d+ +\(([\d.]+)"
-    return float(re.findall(pattern, await run(*tool(address), *options))[-1])
+    return float(re.findall(pattern, await asyncio.to_thread(run, *tool(address), *options))[-1])
 
 
 async def write(address: Address, row: int, rate: float, latencies: list[float], stop: asyncio.Event) -> None:
@@ -129,14 +129,15 @@ def report(results: dict[str, list[Round]]) -> None:
 async def main(args: argparse.Namespace) -> None:
     modes = ["default"] if args.default_only else ["eventual", "strong"]
     results: dict[str, list[Round]] = {mode: [] for mode in modes}
-    async with local_cluster(args) as cluster:
-        writer = await cluster.address((await cluster.nodes("primary"))[0], WRITER_PORT)
-        readers = [await cluster.address(node, READER_PORT) for node in await cluster.nodes("standby")]
+    with local_cluster(args) as cluster:
+        [primary], standbys, password = cluster.nodes("primary"), cluster.nodes("standby"), cluster.password()
+        writer = Address(args.engine, primary["address"], WRITER_PORT, password)
+        readers = [Address(args.engine, node["address"], READER_PORT, password) for node in standbys]
         await prepare(writer, readers)
         for tries in split(TRIES, args.rounds):
             for mode in modes:
                 if not args.default_only:
-                    await cluster.trine("set", f"endpoint.reader_consistency={mode}")
+                    cluster.trine("set", f"endpoint.reader_consistency={mode}")
                 results[mode].append(await measure(args, writer, readers, tries))
             modes.reverse()
             readers.reverse()

@@ -4,18 +4,17 @@
 Needs root, redis-server and 6 GB in TMPDIR. Usage: bench/rewrite.py TRINE [ROUNDS]
 """
 
-import json
 import os
 import socket
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from urllib.parse import urlsplit
+
+from cluster import Cluster, workspace
 
 MEGABYTES = 300
 WRITERS = 3
@@ -91,30 +90,21 @@ def measure(uri: str, load: Callable[[Redis], None]) -> None:
 
 
 def main(program: str, rounds: str = "3") -> None:
-    with tempfile.TemporaryDirectory(prefix="trine-rewrite.") as work:
-        Path(work).chmod(0o755)
-
-        def trine(*args: str) -> bytes:
-            return subprocess.check_output([program, *args, "--dir", f"{work}/cluster"])
-
-        trine("local", "up", "--engine", "volume", "--set", "preset=redis")
-        try:
-            uri = json.loads(trine("endpoints", "--json"))["writer"]
-            redis = Redis(uri)
-            redis.call(b"CONFIG", b"SET", b"auto-aof-rewrite-percentage", b"0")
-            # Random values don't shrink, and the attempt would slow the rewrite down.
-            redis.call(b"CONFIG", b"SET", b"rdbcompression", b"no")
-            for batch in range(MEGABYTES):
-                pairs = ((b"%d:%d" % (batch, key), os.urandom(1000)) for key in range(1000))
-                redis.call(b"MSET", *(word for pair in pairs for word in pair))
-            for load in [rewrite, replace_file] * int(rounds) + [idle]:
-                measure(uri, load)
-            print(f"load average {os.getloadavg()[0]:.1f}")
-        finally:
-            trine("local", "down")
+    with workspace():
+        uri = Cluster(program).up("preset=redis", engine="volume")
+        redis = Redis(uri)
+        redis.call(b"CONFIG", b"SET", b"auto-aof-rewrite-percentage", b"0")
+        # Random values don't shrink, and the attempt would slow the rewrite down.
+        redis.call(b"CONFIG", b"SET", b"rdbcompression", b"no")
+        for batch in range(MEGABYTES):
+            pairs = ((b"%d:%d" % (batch, key), os.urandom(1000)) for key in range(1000))
+            redis.call(b"MSET", *(word for pair in pairs for word in pair))
+        for load in [rewrite, replace_file] * int(rounds) + [idle]:
+            measure(uri, load)
+        print(f"load average {os.getloadavg()[0]:.1f}")
 
 
 if __name__ == "__main__":
     if len(sys.argv) not in (2, 3):
         sys.exit(__doc__)
-    main(*sys.argv[1:])
+    main(os.path.abspath(sys.argv[1]), *sys.argv[2:])

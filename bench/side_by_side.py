@@ -9,13 +9,12 @@ Usage, as root: side_by_side.py MEASUREMENTS ENGINE PROGRAM_A PROGRAM_B [PAIRS]
 MEASUREMENTS, separated by commas:
   switchovers  the pause of one client that writes every 5 ms, and its steps by the agents' logs
   commits      the commits a second of 8 clients, through the endpoint of the primary's node
-ENGINE: postgres, mariadb, mysql (run scripts/mysql-for-tests.sh first) or redis
+ENGINE: postgres, mariadb, mysql (run scripts/install.sh mysql first) or redis
 A program with the suffix +store, such as target/release/trine+store, ships its log to a directory.
 
 The clients need the Python packages psycopg2 and PyMySQL, and pgbench, mariadb-slap or redis-benchmark.
 """
 
-import json
 import os
 import random
 import re
@@ -26,9 +25,10 @@ import sys
 import tempfile
 import threading
 import time
-import tomllib
 from datetime import datetime
 from pathlib import Path
+
+from cluster import Cluster, run, workspace
 
 PORTS = ["api", "peer", "writer", "reader", "database"]
 # An older build does not know these ports.
@@ -45,41 +45,25 @@ STEPS = [
 ]
 
 
-def run(*command):
-    done = subprocess.run(command, capture_output=True, text=True)
-    if done.returncode != 0:
-        sys.exit(f"{command[0]} {command[1]} has failed: {done.stderr}")
-    return done.stdout
-
-
-class Cluster:
+class Build(Cluster):
     def __init__(self, engine, program, folder, first_port):
-        self.engine, self.folder, self.first_port = engine, folder, first_port
-        self.program, self.has_store = program.removesuffix("+store"), program.endswith("+store")
-        self.port = first_port + PORTS.index("writer")
-        self.steps = []
-
-    def trine(self, *arguments):
-        return run(self.program, *arguments, "--dir", self.folder)
-
-    def start(self):
-        arguments = [f"--set=ports.{name}={self.first_port + n}" for n, name in enumerate(PORTS)]
+        super().__init__(program.removesuffix("+store"), folder)
+        self.engine, self.port, self.steps = engine, first_port + PORTS.index("writer"), []
+        settings = [f"ports.{name}={first_port + n}" for n, name in enumerate(PORTS)]
         for n, name in enumerate(NEWER_PORTS, len(PORTS)):
-            setting = f"--set=ports.{name}={self.first_port + n}"
-            trial = [self.program, "init", "--cluster=a", f"--node=n1={HOST},a", f"--out={self.folder}-{n}"]
-            if subprocess.run([*trial, setting], capture_output=True, check=False).returncode == 0:
-                arguments.append(setting)
-        if self.engine == "redis":
-            arguments += ["--engine=volume", "--set=preset=redis"]
-        else:
-            arguments.append(f"--engine={self.engine}")
-        if self.engine == "mysql":
-            arguments.append(f'--set=engine.bin_dir="{MYSQL}"')
-        if self.has_store:
-            arguments.append(f"--set=store.url={tempfile.mkdtemp(dir=self.folder.parent)}")
-        self.trine("local", "up", *arguments)
-        self.password = tomllib.loads((self.folder / "n1/secrets.toml").read_text())["app_password"]
-        self.uri = f"postgresql://app:{self.password}@{HOST}:{self.port}/app?sslmode=disable"
+            setting = f"ports.{name}={first_port + n}"
+            trial = [self.program, "init", "--cluster=a", f"--node=n1={HOST},a", f"--out={folder}-{n}"]
+            if subprocess.run([*trial, "--set", setting], capture_output=True, check=False).returncode == 0:
+                settings.append(setting)
+        if engine == "redis":
+            settings.append("preset=redis")
+        if engine == "mysql":
+            settings.append(f'engine.bin_dir="{MYSQL}"')
+        if program.endswith("+store"):
+            settings.append(f"store.url={tempfile.mkdtemp(dir=self.folder.parent)}")
+        self.up(*settings, engine="volume" if engine == "redis" else engine)
+        self.secret = self.password()
+        self.uri = f"postgresql://app:{self.secret}@{HOST}:{self.port}/app?sslmode=disable"
         if self.engine == "postgres":
             run("pgbench", "-i", "-q", "-s", "10", self.uri)
         if self.engine != "redis":
@@ -95,11 +79,11 @@ class Cluster:
             return session
         if self.engine == "redis":
             session = socket.create_connection((HOST, self.port)).makefile("rwb")
-            ask_redis(session, f"auth {self.password}")
+            ask_redis(session, f"auth {self.secret}")
             return session
         import pymysql
 
-        login = {"user": "app", "password": self.password, "database": "app"}
+        login = {"user": "app", "password": self.secret, "database": "app"}
         return pymysql.connect(host=HOST, port=self.port, autocommit=True, ssl_disabled=True, **login)
 
     def write(self, session):
@@ -108,20 +92,15 @@ class Cluster:
         else:
             session.cursor().execute("insert into t values (default)")
 
-    def wait_healthy(self):
-        status = [self.program, "status", "--json", "--dir", self.folder]
-        while json.loads(subprocess.run(status, capture_output=True).stdout)["health"] != "healthy":
-            time.sleep(0.1)
-
     def commits(self):
         """Returns the commits a second."""
         if self.engine == "postgres":
             return float(re.search(r"tps = ([\d.]+)", run("pgbench", "-n", "-c8", "-j2", "-T2", self.uri))[1])
         count, port, started = 800, str(self.port), time.monotonic()
         if self.engine == "redis":
-            run("redis-benchmark", "-p", port, "-a", self.password, "-c", "8", "-n", str(count), "incr", "t")
+            run("redis-benchmark", "-p", port, "-a", self.secret, "-c", "8", "-n", str(count), "incr", "t")
         else:
-            login = ["-h", HOST, "-P", port, "-uapp", f"-p{self.password}", "--skip-ssl"]
+            login = ["-h", HOST, "-P", port, "-uapp", f"-p{self.secret}", "--skip-ssl"]
             work = ["--create-schema=app", "--no-drop", "--query=insert into t values (default)"]
             run("mariadb-slap", *login, *work, "--concurrency=8", f"--number-of-queries={count}")
         return count / (time.monotonic() - started)
@@ -192,20 +171,12 @@ def measure(what, a, b, pairs):
 
 
 def main(measurements, engine, program_a, program_b, pairs="30"):
-    with tempfile.TemporaryDirectory(dir="/var/tmp") as work:
-        Path(work).chmod(0o755)
-        a = Cluster(engine, program_a, Path(work, "a"), 7400)
-        b = Cluster(engine, program_b, Path(work, "b"), 7500)
-        try:
-            a.start()
-            b.start()
-            # The commits come first: after a switchover, the endpoint's node may not be the primary.
-            for what in sorted(measurements.split(",")):
-                measure(what, a, b, int(pairs))
-        finally:
-            for cluster in (a, b):
-                if cluster.folder.exists():
-                    cluster.trine("local", "down", "--wipe")
+    program_a, program_b = (os.path.abspath(p) if "/" in p else p for p in (program_a, program_b))
+    with workspace():
+        a, b = Build(engine, program_a, "a", 7400), Build(engine, program_b, "b", 7500)
+        # The commits come first: after a switchover, the endpoint's node may not be the primary.
+        for what in sorted(measurements.split(",")):
+            measure(what, a, b, int(pairs))
 
 
 if __name__ == "__main__":

@@ -17,15 +17,14 @@ import collections
 import ctypes
 import json
 import os
-import subprocess
 import sys
-import tempfile
 import threading
 import time
 from itertools import pairwise
 from pathlib import Path
 from urllib.parse import parse_qsl, unquote
 
+from cluster import Cluster, run, workspace
 from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.hashes import SHA256
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
@@ -39,7 +38,6 @@ zstd = ctypes.CDLL("libzstd.so.1")
 objects: dict[str, bytes] = {}
 names: list[str] = []
 counts: collections.Counter[tuple[str, str]] = collections.Counter()
-agents: list[subprocess.Popen[bytes]] = []
 
 
 def listing(query: dict[str, str]) -> str:
@@ -118,87 +116,74 @@ def cut_log_into_a_day() -> None:
     print(f"{(len(log) - base) >> 20} MiB of log")
 
 
-def start_agent(name: str, mode: str, address: str = "127.0.0.1") -> None:
-    variables = {**os.environ, "AWS_ACCESS_KEY_ID": name, "AWS_SECRET_ACCESS_KEY": "s"}
-    command = [TRINE, "agent", mode, *STORE, "--dir", name, "--address", address]
-    agents.append(subprocess.Popen(command, env=variables))
+def start(name: str, mode: str = "--solo", address: str = "127.0.0.1") -> Cluster:
+    """The mock counts the requests by the name in their credentials."""
+    instance = Cluster(TRINE, name)
+    instance.solo(*STORE, mode=mode, address=address, env={**os.environ, "AWS_ACCESS_KEY_ID": name})
+    return instance
 
 
-def until_success(*command: str) -> str:
-    while (done := subprocess.run(command, capture_output=True, text=True, check=False)).returncode:
-        if agents[-1].poll() is not None:
-            sys.exit("the agent has ended")
-        time.sleep(0.5)
-    return done.stdout
+def sql(instance: Cluster, uri: str, statement: str) -> str:
+    """Repeats the statement until it succeeds."""
+    return str(instance.wait(lambda: [run("psql", "-XqAt", uri, "-c", statement)])[0])
+
+
+def back_up(instance: Cluster) -> None:
+    instance.wait(lambda: instance.ask("backup"))
 
 
 def measure() -> None:
-    until_success(TRINE, "store", "init", *STORE)
-    start_agent("idle", "--solo")
-    uri = json.loads(until_success(TRINE, "endpoints", "--dir", "idle", "--json"))["writer"]
-    psql = ["psql", "-XqAt", uri, "-c"]
-    until_success(*psql, "create table t (n int primary key)")
-    start_agent("waiting", "--solo", "127.0.0.2")
-    start_agent("replica", "--replica", "127.0.0.3")
+    idle = start("idle")
+    uri = idle.writer()
+    sql(idle, uri, "create table t (n int primary key)")
+    others = [start("waiting", address="127.0.0.2"), start("replica", "--replica", "127.0.0.3")]
     time.sleep(20)
     counts.clear()
     time.sleep(90)
     print("requests in 90 s:", sorted(counts.items()))
-    for agent in agents[1:]:
-        agent.terminate()
-        agent.wait()
-    del agents[1:]
+    for other in others:
+        other.down()
     commits = f"do $$ begin for n in 1..{DAY} loop insert into t values (n); commit; end loop; end $$"
-    until_success(*psql, commits)
+    sql(idle, uri, commits)
     time.sleep(5)
-    agents.pop().kill()
+    idle.kill()
     time.sleep(1)
     cut_log_into_a_day()
     counts.clear()
     begun = time.monotonic()
-    start_agent("next", "--solo")
-    rows = until_success(*psql, "insert into t values (0) returning (select count(*) from t)").strip()
+    rows = sql(start("next"), uri, "insert into t values (0) returning (select count(*) from t)")
     print(f"writes again after {time.monotonic() - begun:.1f} s, with {rows} rows:", sorted(counts.items()))
 
 
 def measure_busy() -> None:
-    until_success(TRINE, "store", "init", *STORE)
-    start_agent("first", "--solo")
-    uri = json.loads(until_success(TRINE, "endpoints", "--dir", "first", "--json"))["writer"]
-    psql = ["psql", "-XqAt", uri, "-c"]
-    until_success(*psql, "select")
+    instance = start("first")
+    uri = instance.writer()
+    sql(instance, uri, "select")
     begun = time.monotonic()
     # Messages make log faster than rows do, and leave the base backups small.
     load = "select max(pg_logical_emit_message(true, 'p', repeat(md5(n::text), 32768))) - '0/0'"
-    end = int(until_success(*psql, f"{load} from generate_series(1, 1000) n"))
+    end = int(sql(instance, uri, f"{load} from generate_series(1, 1000) n"))
     while max(int(name.split("/")[-1].split("-")[1], 16) for name in list(names) if "/log/" in name) < end:
         time.sleep(0.05)
     print(f"the log is shipped at {1000 * 2**20 / 1e6 / (time.monotonic() - begun):.0f} MB/s")
-    until_success(TRINE, "backup", "--dir", "first")
+    back_up(instance)
     folder = os.path.dirname(next(name for name in names if "/log/" in name))
     for name, pieces in [("short", 0), ("long", 2_000_000)]:
-        agents[-1].kill()
-        agents.pop().wait()
+        instance.kill()
         time.sleep(1)
         objects.update((f"{folder}/{n:016x}-{n + 1:016x}-1-1", b"") for n in range(pieces))
         names[:] = sorted(objects)
         begun = time.monotonic()
-        start_agent(name, "--solo")
-        until_success(*psql, f"create table {name} ()")
+        instance = start(name)
+        sql(instance, uri, f"create table {name} ()")
         print(f"with {pieces} earlier pieces, a takeover takes {time.monotonic() - begun:.1f} s")
-        until_success(TRINE, "backup", "--dir", name)
+        back_up(instance)
 
 
-subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
-loop = asyncio.new_event_loop()
-loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 9000, backlog=1024))
-threading.Thread(target=loop.run_forever, daemon=True).start()
-with tempfile.TemporaryDirectory() as work:
-    os.chmod(work, 0o755)
-    os.chdir(work)
-    try:
-        (measure_busy if IS_BUSY else measure)()
-    finally:
-        for running in agents:
-            running.terminate()
-            running.wait()
+with workspace():
+    loop = asyncio.new_event_loop()
+    loop.run_until_complete(asyncio.start_server(serve, "127.0.0.1", 9000, backlog=1024))
+    threading.Thread(target=loop.run_forever, daemon=True).start()
+    os.environ.update(AWS_ACCESS_KEY_ID="init", AWS_SECRET_ACCESS_KEY="s")
+    run(TRINE, "store", "init", *STORE)
+    (measure_busy if IS_BUSY else measure)()

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs all measurements. With arguments, runs trine-bench with these arguments instead.
-# The argument `store` runs only bench/store.sh, bench/clone.sh and bench/solo.sh, `patroni` runs only
+# The argument `store` runs only bench/store.py, bench/clone.py and bench/solo.py, `patroni` runs only
 # bench/patroni.sh, and `scenarios` only bench/scenarios.sh. `day`, `crowd` and `reads` run these
 # scripts in bench/. PROFILE=release measures the program that compiles sooner.
 set -euo pipefail
@@ -20,9 +20,9 @@ if [ "${1:-patroni}" = patroni ]; then
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-store}" = store ]; then
-    bash scripts/hosts/as-root.sh bash bench/store.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
-    bash scripts/hosts/as-root.sh bash bench/clone.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
-    bash scripts/hosts/as-root.sh bash bench/solo.sh "$CARGO_TARGET_DIR/$PROFILE/trine"
+    for part in store clone solo; do
+        bash scripts/hosts/as-root.sh python3 "bench/$part.py" "$CARGO_TARGET_DIR/$PROFILE/trine"
+    done
     [ $# -eq 0 ] || exit 0
 fi
 if [ "${1:-scenarios}" = scenarios ]; then

@@ -1,10 +1,9 @@
 //! The processor time and the memory that the agents of a cluster use.
 
-use anyhow::{Context as _, Result};
-use serde_json::Value;
+use anyhow::Result;
+use trine_tests::Cluster;
 use trine_tests::process::processor_seconds;
 
-use crate::local_cluster::LocalCluster;
 use crate::process_use::memory_mib;
 
 /// The process ids of a cluster's agents.
@@ -14,16 +13,10 @@ pub(crate) struct Agents {
 }
 
 impl Agents {
-    pub(crate) fn of(local: &LocalCluster) -> Result<Self> {
-        let status = local.status()?;
-        let name = &status["primary"];
-        let pid = |node: &Value| {
-            node["agent_pid"].as_u64().and_then(|pid| u32::try_from(pid).ok()).context("an agent")
-        };
-        let nodes: Vec<&Value> = status["nodes"].as_array().into_iter().flatten().collect();
-        let primary = nodes.iter().find(|n| n["name"] == *name).context("no primary")?;
-        let standbys = nodes.iter().filter(|n| n["name"] != *name).map(|n| pid(n)).collect::<Result<_>>()?;
-        Ok(Self { primary: pid(primary)?, standbys })
+    pub(crate) fn of(cluster: &Cluster) -> Result<Self> {
+        let standbys = cluster.status()?.standbys();
+        let standbys = standbys.iter().map(|name| cluster.agent(name)).collect::<Result<_>>()?;
+        Ok(Self { primary: cluster.agent(&cluster.primary()?)?, standbys })
     }
 
     /// The processor time used so far, in seconds: by the primary's agent, and by a standby's agent on

@@ -24,7 +24,6 @@ mod faults;
 mod flood;
 mod http;
 mod idle;
-mod local_cluster;
 mod machine;
 mod mysql_commits;
 mod observability;
@@ -110,7 +109,7 @@ fn main() -> Result<()> {
         Command::Flood(a) => flood::run(&a, &mut results)?,
         Command::Slow => slow_primary::run(&mut results)?,
         Command::Steps => steps::run(&mut results)?,
-        Command::Volume(a) => volume::run_all(&a, &mut results)?,
+        Command::Volume(a) => volume::run_all(a, &mut results)?,
         Command::Compare(a) => two_builds::run(&a, &mut results)?,
         Command::All => {
             steps::run(&mut results)?;
@@ -129,7 +128,7 @@ fn main() -> Result<()> {
             }
             switchovers::run(&Parser::parse_from(["switchovers"]), &mut results)?;
             distances::run(&Parser::parse_from(["distances"]), &mut results)?;
-            volume::run_all(&volume::VolumeArguments::default(), &mut results)?;
+            volume::run_all(volume::VolumeArguments::default(), &mut results)?;
         }
     }
     println!("kept in {}", results.markdown().display());

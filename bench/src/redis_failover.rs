@@ -3,12 +3,10 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use tokio::time::timeout;
 use trine_tests::redis::RedisSession;
-use trine_tests::{now_ns, wait_until};
-
-use crate::local_cluster::LocalCluster;
+use trine_tests::{Cluster, now_ns, wait_until};
 
 /// The number of acknowledged writes to wait for before the primary's node is killed, and again before the
 /// pause counts as over.
@@ -43,14 +41,9 @@ impl WriteCounters {
 
 /// Kills the primary's node `rounds` times: agent, guard and database. Returns for each time the longest
 /// pause between two acknowledgements, in seconds.
-pub(crate) fn measure_node_loss(local: &LocalCluster, rounds: usize) -> Result<Vec<f64>> {
+pub(crate) fn measure_node_loss(cluster: &Cluster, rounds: usize) -> Result<Vec<f64>> {
     let counters = WriteCounters::default();
-    let uris = local.run(&["endpoints", "--json"])?;
-    let uris: serde_json::Value = serde_json::from_str(&uris)?;
-    let uris: Vec<&str> =
-        uris["writers"].as_array().into_iter().flatten().filter_map(|u| u.as_str()).collect();
-    let dsn = uris.join(",");
-    ensure!(!dsn.is_empty(), "no endpoints");
+    let dsn = cluster.writers()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     let mut pauses = Vec::new();
     std::thread::scope(|scope| {
@@ -67,14 +60,14 @@ pub(crate) fn measure_node_loss(local: &LocalCluster, rounds: usize) -> Result<V
             });
         });
         let measured = (0..rounds).try_for_each(|_| {
-            local.wait_healthy()?;
+            cluster.wait_healthy()?;
             counters.wait_for(WRITES_PER_PHASE)?;
-            let (primary, _, _) = local.primary()?;
+            let primary = cluster.primary()?;
             counters.longest_ns.store(0, Ordering::Relaxed);
-            local.run(&["local", "kill-node", &primary])?;
+            cluster.kill_node(&primary)?;
             counters.wait_for(WRITES_PER_PHASE)?;
             pauses.push(counters.longest_ns.load(Ordering::Relaxed) as f64 / 1e9);
-            local.run(&["local", "start-node", &primary]).map(drop)
+            cluster.start_node(&primary)
         });
         counters.stop.store(true, Ordering::Relaxed);
         writing.join().map_err(|_| anyhow::anyhow!("a writer panicked"))?;

@@ -3,18 +3,22 @@
 use std::fs::{self, File};
 use std::io::Write as _;
 use std::os::unix::fs::FileExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use serde_json::json;
-use trine_tests::{now_ns, postgres, wait_until};
+use trine_tests::cluster::DATABASE_PORT;
+use trine_tests::machine_lock::lock_machine;
+use trine_tests::namespace::run;
+use trine_tests::sql::SecretsFile;
+use trine_tests::{Cluster, Options, now_ns, postgres, wait_until};
 
 use crate::agents::{Agents, ProcessorTime};
 use crate::comparison::{Comparison, head};
-use crate::local_cluster::{LocalCluster, run};
 use crate::machine::seconds;
 use crate::redis_failover;
 use crate::results::{Results, Section};
@@ -31,7 +35,10 @@ const LONG_LEASE: &str = "timing.lease_ms=10000";
 const PAGES: u64 = 5000;
 const FILE_SIZE: u64 = 1 << 30;
 
-#[derive(Args)]
+/// The highest age of a node's report, in seconds.
+const MAX_REPORT_AGE_S: f64 = 4.0;
+
+#[derive(Args, Clone, Copy)]
 pub(crate) struct VolumeArguments {
     /// Number of rounds. Each round measures the volume and the plain directory once, one after the other.
     #[arg(long, default_value_t = 5)]
@@ -42,15 +49,22 @@ pub(crate) struct VolumeArguments {
     /// Length of one measurement of PostgreSQL, in seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u32,
-    /// Directory for the cluster and for the plain databases, so that all of them use the same disk.
-    #[arg(long, default_value = "/var/tmp/trine-bench-volume")]
-    dir: PathBuf,
 }
 
 impl Default for VolumeArguments {
     fn default() -> Self {
-        Self { rounds: 5, losses: 10, seconds: 10, dir: "/var/tmp/trine-bench-volume".into() }
+        Self { rounds: 5, losses: 10, seconds: 10 }
     }
+}
+
+/// Starts a cluster, and runs `measure` in its network, where the programs that it starts run as well.
+fn on_cluster<T: Send + 'static>(
+    options: &Options,
+    measure: impl FnOnce(&Cluster) -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let cluster = Arc::new(Cluster::up("bench-volume", options)?);
+    let shared = Arc::clone(&cluster);
+    cluster.client_namespace().enter(move || measure(&shared))
 }
 
 /// A database process on a plain directory. Dropping the value kills the process.
@@ -97,31 +111,30 @@ fn tps(text: &str) -> Result<f64> {
     Ok(line.split_whitespace().nth(2).context("tps")?.parse()?)
 }
 
-fn measure_postgres(a: &VolumeArguments) -> Result<(Vec<Comparison>, [ProcessorTime; 2])> {
-    let local = LocalCluster::up(&a.dir, "postgres", &[LONG_LEASE])?;
-    let baseline = start_baseline_postgres(&a.dir, &local.password)?;
-    let (_, address, _) = local.primary()?;
-    for (at, port) in [(address.as_str(), 6500), (BASELINE_ADDRESS, BASELINE_PORT)] {
-        pgbench(at, port, &local.password, &["-i", "-q", "-s", "10"])?;
+fn measure_postgres(cluster: &Cluster, a: VolumeArguments) -> Result<(Vec<Comparison>, [ProcessorTime; 2])> {
+    let primary = cluster.node(&cluster.primary()?);
+    let (address, password) = (primary.address.as_str(), SecretsFile::read(&primary.dir)?.app_password);
+    let baseline = start_baseline_postgres(cluster.dir(), &password)?;
+    for (at, port) in [(address, DATABASE_PORT), (BASELINE_ADDRESS, BASELINE_PORT)] {
+        pgbench(at, port, &password, &["-i", "-q", "-s", "10"])?;
     }
     let mut all = vec![
         Comparison::new("volume", "PostgreSQL, simple-update, 1 client", 0.8),
         Comparison::new("volume", "PostgreSQL, simple-update, 8 clients", 0.75),
     ];
-    let agents = Agents::of(&local)?;
+    let agents = Agents::of(cluster)?;
     let mut used = <[ProcessorTime; 2]>::default();
     let seconds = a.seconds.to_string();
     for _ in 0..a.rounds {
         for ((compared, clients), used) in all.iter_mut().zip(["1", "8"]).zip(&mut used) {
             let arguments = ["-n", "-N", "-c", clients, "-j", "2", "-T", &seconds];
             let before = agents.processor_time()?;
-            let volume = tps(&pgbench(&address, 6500, &local.password, &arguments)?)?;
+            let volume = tps(&pgbench(address, DATABASE_PORT, &password, &arguments)?)?;
             for ((sum, after), before) in used.seconds.iter_mut().zip(agents.processor_time()?).zip(before) {
                 *sum += after - before;
             }
             used.commits += volume * f64::from(a.seconds);
-            compared
-                .add(volume, tps(&pgbench(BASELINE_ADDRESS, BASELINE_PORT, &local.password, &arguments)?)?);
+            compared.add(volume, tps(&pgbench(BASELINE_ADDRESS, BASELINE_PORT, &password, &arguments)?)?);
         }
     }
     drop(baseline);
@@ -146,10 +159,10 @@ fn sets_per_second(text: &str) -> Result<f64> {
 
 /// Returns the measurements, the bytes of log that each peer received in the write test, and the highest peak
 /// memory use of any agent, in MiB.
-fn measure_redis(a: &VolumeArguments) -> Result<(Vec<Comparison>, u64, f64)> {
-    let local = LocalCluster::up(&a.dir, "redis", &[LONG_LEASE])?;
-    let (_, address, folder) = local.primary()?;
-    let data = a.dir.join("plain-redis");
+fn measure_redis(cluster: &Cluster, a: VolumeArguments) -> Result<(Vec<Comparison>, u64, f64)> {
+    let primary = cluster.node(&cluster.primary()?);
+    let (address, password) = (primary.address.as_str(), SecretsFile::read(&primary.dir)?.app_password);
+    let data = cluster.dir().join("plain-redis");
     fs::create_dir_all(&data)?;
     let mut c = Command::new("redis-server");
     c.args([
@@ -164,9 +177,9 @@ fn measure_redis(a: &VolumeArguments) -> Result<(Vec<Comparison>, u64, f64)> {
         "--dir",
     ])
     .arg(&data);
-    c.args(["--requirepass", &local.password]).stdout(Stdio::null()).stderr(Stdio::null());
+    c.args(["--requirepass", &password]).stdout(Stdio::null()).stderr(Stdio::null());
     let baseline = DatabaseProcess(c.spawn().context("starting redis-server")?);
-    let password = local.password.as_str();
+    let password = password.as_str();
     let ping = || redis("redis-cli", BASELINE_ADDRESS, BASELINE_PORT, password, &["ping"]);
     wait_until("the plain Redis", Duration::from_secs(20), || {
         Ok(ping().is_ok_and(|said| said.contains("PONG")))
@@ -182,7 +195,7 @@ fn measure_redis(a: &VolumeArguments) -> Result<(Vec<Comparison>, u64, f64)> {
             let arguments = ["-c", "50", "-n", requests, "-t", "set", "-d", "100", "-r", "100000", "-q"];
             let mut measured = [0.0; 2];
             for (rate, (at, port)) in
-                measured.iter_mut().zip([(address.as_str(), 6500), (BASELINE_ADDRESS, BASELINE_PORT)])
+                measured.iter_mut().zip([(address, DATABASE_PORT), (BASELINE_ADDRESS, BASELINE_PORT)])
             {
                 redis("redis-cli", at, port, password, &["config", "set", "appendfsync", policy])?;
                 *rate = sets_per_second(&redis("redis-benchmark", at, port, password, &arguments)?)?;
@@ -191,13 +204,30 @@ fn measure_redis(a: &VolumeArguments) -> Result<(Vec<Comparison>, u64, f64)> {
         }
     }
     drop(baseline);
-    let sent = pages_sent(&local, &folder.join("data"))?;
-    Ok((all, sent, Agents::of(&local)?.peak_memory_mib()?))
+    let sent = pages_sent(cluster, &primary.data())?;
+    Ok((all, sent, Agents::of(cluster)?.peak_memory_mib()?))
+}
+
+/// Waits until all nodes have the same amount of log, and returns this amount in bytes. The amount must stay
+/// the same for longer than `MAX_REPORT_AGE_S`, because the nodes' reports can be that old.
+fn wait_equal_logs(cluster: &Cluster) -> Result<u64> {
+    let (mut log, mut since) = (0, now_ns());
+    wait_until("all nodes to have the same log", Duration::from_secs(60), || {
+        let nodes = cluster.status()?.nodes;
+        let positions: Vec<String> = nodes.into_iter().filter_map(|n| n.position).collect();
+        let same = positions.len() == 3 && positions.iter().all(|p| *p == positions[0]);
+        let now = positions.first().map_or(Ok(0), |p| u64::from_str_radix(&p.replace('/', ""), 16))?;
+        if !same || now != log {
+            (log, since) = (now, now_ns());
+        }
+        Ok(seconds(now_ns() - since) > MAX_REPORT_AGE_S)
+    })?;
+    Ok(log)
 }
 
 /// Writes pages at random places of a large file. Returns how many bytes of log each peer received for these
 /// pages.
-fn pages_sent(local: &LocalCluster, mounted: &Path) -> Result<u64> {
+fn pages_sent(cluster: &Cluster, mounted: &Path) -> Result<u64> {
     let path = mounted.join("pages");
     let mut file = File::create_new(&path)?;
     let megabyte = vec![7; 1 << 20];
@@ -205,28 +235,30 @@ fn pages_sent(local: &LocalCluster, mounted: &Path) -> Result<u64> {
         file.write_all(&megabyte)?;
     }
     file.sync_all()?;
-    let before = local.wait_equal_logs()?;
+    let before = wait_equal_logs(cluster)?;
     let mut random: u64 = 1;
     for n in 0..PAGES {
         random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         file.write_all_at(&[u8::try_from(n % 251)?; 4096], (random >> 33) % (FILE_SIZE / 4096) * 4096)?;
     }
     file.sync_all()?;
-    let sent = local.wait_equal_logs()? - before;
+    let sent = wait_equal_logs(cluster)? - before;
     fs::remove_file(path)?;
     Ok(sent)
 }
 
-pub(crate) fn run_all(a: &VolumeArguments, results: &mut Results) -> Result<()> {
-    fs::create_dir_all(&a.dir)?;
+pub(crate) fn run_all(a: VolumeArguments, results: &mut Results) -> Result<()> {
+    let _lock = lock_machine()?;
     let began = now_ns();
-    let (mut compared, used) = measure_postgres(a)?;
-    let (more, sent, memory) = measure_redis(a)?;
+    let steady = |preset| Options::local().volume(preset).set(LONG_LEASE);
+    let (mut compared, used) = on_cluster(&steady("postgres"), move |c| measure_postgres(c, a))?;
+    let (more, sent, memory) = on_cluster(&steady("redis"), move |c| measure_redis(c, a))?;
     compared.extend(more);
-    let pauses = redis_failover::measure_node_loss(&LocalCluster::up(&a.dir, "redis", &[])?, a.losses)?;
+    let pauses = on_cluster(&Options::local().volume("redis"), move |c| {
+        redis_failover::measure_node_loss(c, a.losses)
+    })?;
     let pause = Spread::of(&pauses).context("no node was lost")?;
     let (rows, data) = Comparison::table(&compared)?;
-    fs::remove_dir_all(&a.dir)?;
     let megabytes = |bytes: u64| format!("{:.1} MB", bytes as f64 / 1e6);
     let written = megabytes(PAGES * 4096);
     let [one, eight] = used.map(|u| u.per_commit());
