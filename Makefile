@@ -32,7 +32,7 @@
 #                CHANGES=1 also changes settings and members; OPERATIONS=1 mixes planned work with crashes)
 # make model     everything that can happen to a small cluster (DEEP=1 checks more, for hours)
 
-ENGINE ?= $(patsubst postgresql,postgres,$(firstword $(subst -, ,$(VERSION)) postgres))
+ENGINE ?= postgres
 DIR ?= /var/tmp/trine-demo$(if $(filter-out postgres,$(ENGINE)),-$(ENGINE))
 CARGO_TARGET_DIR ?= $(CURDIR)/target
 export DIR ENGINE CARGO_TARGET_DIR
@@ -105,7 +105,8 @@ bench:
 	@bash scripts/bench.sh
 
 torture:
-	@bash scripts/test/torture.sh --engine "$(ENGINE)" --seed "$(or $(SEED),1)" \
+	@bash scripts/test/torture.sh --seed "$(or $(SEED),1)" \
+		--engine "$(patsubst postgresql,postgres,$(firstword $(subst -, ,$(VERSION)) $(ENGINE)))" \
 		--faults "$(or $(FAULTS),100)" --restores "$(or $(RESTORES),50)" $(if $(RECORD),--record)
 
 model:

@@ -59,7 +59,7 @@ def parts(is_soak: bool) -> Iterator[Part]:
     for line in versions:
         for version in line:
             yield Part(version, tests=short_lists[line[0]], variables={"TRINE_TEST_VERSION": version})
-    slow = "(binary(scenarios) or binary(engines) or test(/(^|::)slow::/))"
+    slow = "(binary(scenarios) or binary(engines) or test(/slow::/))"
     others = f"not ({' or '.join(short_lists.values())})"
     if is_soak:
         seeds = {"TRINE_SIM_SEEDS": os.environ.get("TRINE_SIM_SEEDS", "1000")}
@@ -72,7 +72,8 @@ def parts(is_soak: bool) -> Iterator[Part]:
     yield Part("console", "bash scripts/build/console.sh --test")
     yield Part("aws", "make test-aws")
     # The scripts would compile the program once more, with other features.
-    built = f"cargo build --release --workspace --bins && TRINE_BIN={shlex.quote(str(TARGET))}/release/trine"
+    program = shlex.quote(f"{TARGET}/release/trine")
+    built = f"cargo build --release --workspace --bin trine && TRINE_BIN={program}"
     for engine in ["postgres", "mariadb"]:
         yield Part(f"kubernetes-{engine}", f"{built} make demo-kubernetes ENGINE={engine}")
     yield Part("chart", f"{built} bash scripts/test/chart.sh")
@@ -99,8 +100,10 @@ class Record:
         self.file.truncate(path.read_bytes().rfind(b"\n") + 1)
         lines, done = path.read_text().splitlines(), path.with_suffix(".done.tsv")
         if is_fresh or not lines:
-            last = (lines or (done.read_text().splitlines() if done.exists() else ["0"]))[0]
-            lines = [str(int(last) + 1 if number is None else number)]
+            last = lines or (done.read_text().splitlines() if done.exists() else [])
+            # Otherwise each new clone would give a test the same version.
+            following = int(last[0]) + 1 if last else random.randrange(1000)
+            lines = [str(following if number is None else number)]
             self.file.truncate(0)
             print(*lines, file=self.file, flush=True)
         self.number = int(lines[0])

@@ -27,7 +27,7 @@ can() {
 mount_fuse='exec 3<>/dev/fuse && mount -i -t fuse -o fd=3,rootmode=40000,user_id=0,group_id=0 probe "$0"'
 mapped=()
 [ "$(id -u)" -eq 0 ] || mapped=(--map-root-user)
-skipped=(slow soak by_hand) targets=(--tests)
+skipped=(slow by_hand) targets=(--tests)
 can "the tests with files of another user" root \
     install -o 1 -g 1 /dev/null "$work/file" || skipped+=(as_root)
 can "the tests of commands that find /var/lib/trine" "a mount namespace" \

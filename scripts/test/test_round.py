@@ -23,6 +23,14 @@ done
 """
 
 
+class Tortures(unittest.TestCase):
+    def test_the_version_decides_the_engine_also_under_another_make(self):
+        for version, engine in [("postgresql-19", "postgres"), ("mariadb-11", "mariadb"), ("redis", "redis")]:
+            command = ["make", "-nC", HERE.parents[1], "torture", f"VERSION={version}"]
+            said = subprocess.check_output(command, env=os.environ | {"ENGINE": "mysql"}, text=True)
+            self.assertIn(f'--engine "{engine}"', said)
+
+
 class Rounds(unittest.TestCase):
     def setUp(self):
         folder = tempfile.TemporaryDirectory()
@@ -58,7 +66,8 @@ class Rounds(unittest.TestCase):
             self.slice(names, *options)
             return int((self.dir / "target/number").read_text())
 
-        self.assertEqual([number(["good"]), number(["fails"]), number(["fails", "good"])], [1, 2, 2])
+        self.assertEqual(number(["good"], "--round=1"), 1)
+        self.assertEqual([number(["fails"]), number(["fails", "good"])], [2, 2])
         self.assertEqual(self.slice(["other"], "--round=9"), (1, []))
         self.assertEqual([number(["good"], "--fresh"), number(["good"], "--round=9")], [3, 9])
 

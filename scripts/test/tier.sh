@@ -76,7 +76,7 @@ at_once=${TRINE_TESTS_AT_ONCE:-$(nproc)}
 if [ "$tier" != gate ]; then
     # With optimized programs, a scenario waits for a third of its time.
     say "Building the optimized programs"
-    cargo build --release --workspace --bins
+    cargo build --release --workspace --bin=trine{,-client,-torture}
     export TRINE_BIN=${TRINE_BIN:-$target/release/trine} TRINE_CLIENT_BIN=$target/release/trine-client
     at_once=${TRINE_TESTS_AT_ONCE:-$(($(nproc) * 3 / 2))}
 fi

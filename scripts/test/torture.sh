@@ -20,5 +20,5 @@ if [[ ${VERSION:-} = *-* ]]; then
     folder=$(bash scripts/install.sh "$VERSION")
     export PATH=$folder/bin:$PATH TRINE_TEST_MYSQL=$folder MY_BASEDIR_VERSION=$folder
 fi
-cargo build --release --workspace --bins
+cargo build --release --workspace --bin=trine{,-client,-torture}
 exec bash scripts/hosts/as-root.sh "${CARGO_TARGET_DIR:-target}/release/trine-torture" "${arguments[@]}"

@@ -15,7 +15,7 @@ pub fn dose<T>(in_a_round: T, in_a_soak: T) -> T {
     if env::var("NEXTEST_PROFILE").is_ok_and(|profile| profile == "soak") { in_a_soak } else { in_a_round }
 }
 
-/// An index below `choices` that the running test's name decides. Each round takes the next one.
+/// An index below `choices` that the running test's name and the round decide.
 #[must_use]
 pub fn turn(choices: usize) -> usize {
     env::var(TURN_VARIABLE).map_or(0, |turn| turn.parse::<usize>().unwrap() % choices)
@@ -47,7 +47,8 @@ pub fn prepare(command: &mut Command, package: &str, test: &str) -> Result<Vec<&
     let round = env::var("TRINE_TEST_ROUND").ok().map(|round| round.parse()).transpose();
     let round = round.context("ROUND must be a number below 65536")?;
     let turn = turn_of(test, round.unwrap_or(0));
-    command.env(TURN_VARIABLE, turn.to_string());
+    // The versions repeat after 12 rounds. Without a shift, each would always meet the same cases.
+    command.env(TURN_VARIABLE, (turn + turn / 12).to_string());
     if is_listed(REAL_DISK, package, test) {
         command.env_remove("TRINE_TEST_DIR");
     }

@@ -156,7 +156,7 @@ mod slow {
     }
 }
 
-mod soak {
+mod very_slow {
     use super::*;
 
     fn check_table(product: Product, all_ports: &[ClosedPorts]) {

@@ -35,7 +35,10 @@ macro_rules! searches {
 #[test]
 fn every_search_is_a_test() {
     for Scope { name, .. } in SCOPES {
-        assert!([&["crash"], slow::TESTED, soak::TESTED].concat().contains(name), "{name:?} is not tested");
+        assert!(
+            [&["crash"], slow::TESTED, very_slow::TESTED].concat().contains(name),
+            "{name:?} is not tested"
+        );
     }
 }
 
@@ -73,7 +76,7 @@ mod slow {
     }
 }
 
-mod soak {
+mod very_slow {
     searches! {
         left_out: "left out";
         rule: "rule";

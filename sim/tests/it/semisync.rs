@@ -100,7 +100,7 @@ fn a_copy_does_not_wait_for_commits_that_wait_for_it() {
     }
 }
 
-mod soak {
+mod very_slow {
     use super::*;
 
     /// The standbys come back first, and one of them leads. Applied records are on a standby's disk, so the

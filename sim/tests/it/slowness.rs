@@ -31,7 +31,7 @@ mod slow {
     }
 }
 
-mod soak {
+mod very_slow {
     use super::*;
 
     fn assert_moves(steps: &[Step], expected: usize) {
