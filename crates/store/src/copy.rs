@@ -53,7 +53,7 @@ impl<'a> StoreCopy<'a> {
         if listed.iter().any(|object| object.name.starts_with(&claims)) {
             return Err(StoreError::CopyInUse(series.clone()));
         }
-        Self::check_sites(source, target, &listed).await?;
+        let has_own_chain = Self::check_sites(source, target, &listed).await?;
         let sizes: HashMap<String, u64> = listed.into_iter().map(|o| (o.name, o.size)).collect();
         let mut this = Self { source, target, missing: Vec::new(), present: 0 };
         for folder in LATE_FOLDERS.into_iter().rev() {
@@ -66,7 +66,7 @@ impl<'a> StoreCopy<'a> {
         let is_early = |object: &ObjectInfo| {
             let folder = object.name.split_once('/').map(|(folder, _)| folder);
             // Claims, visits and notes on damage hold in their own storage only.
-            !object.name.starts_with(VISITS)
+            !object.name.starts_with(if has_own_chain { SITES } else { VISITS })
                 && folder.is_some_and(|folder| {
                     ![PROBES, CLAIMS, DAMAGED].contains(&folder) && !LATE_FOLDERS.contains(&folder)
                 })
@@ -75,27 +75,30 @@ impl<'a> StoreCopy<'a> {
         Ok(this)
     }
 
-    /// Refuses a target in which a site was promoted.
+    /// Refuses a target in which a site was promoted. Returns whether the leading site has moved there, and
+    /// has claimed at least the epochs that it has claimed here.
     async fn check_sites(
         source: &Store,
         target: &dyn Bucket,
         listed: &[ObjectInfo],
-    ) -> Result<(), StoreError> {
+    ) -> Result<bool, StoreError> {
         let folder = format!("{}/", source.full_name(SITES));
         let names = listed.iter().filter_map(|object| object.name.strip_prefix(&folder));
-        let Some(last) = names.filter(|name| !name.contains('/')).max() else { return Ok(()) };
+        let Some(last) = names.filter(|name| !name.contains('/')).max() else { return Ok(false) };
         let name = format!("{folder}{last}");
         let theirs = target.read(&name, None).await.map_err(StoreError::bucket("read", &name))?;
-        // A site that has moved to the target goes on in its term.
-        let opened = source.decrypt(&format!("{SITES}/{last}"), &theirs).ok();
-        let turn = |stored: StoredClaim| (stored.claim.term, stored.claim.holder);
-        let there = opened.and_then(|text| serde_json::from_slice(&text).ok()).map(turn);
-        if there.is_some() && there == source.site_chain(None).await?.newest.map(turn) {
-            return Ok(());
-        }
         match source.read_raw(&format!("{SITES}/{last}"), None).await {
-            Ok(own) if own == theirs => Ok(()),
-            Err(error) if !error.is_missing() => Err(error),
+            Ok(own) if own == theirs => return Ok(false),
+            Err(error) if !error.is_missing() => return Err(error),
+            _ => {}
+        }
+        let opened = source.decrypt(&format!("{SITES}/{last}"), &theirs).ok();
+        let there = opened.and_then(|text| serde_json::from_slice::<StoredClaim>(&text).ok());
+        match there.zip(source.site_chain(None).await?.newest).map(|(a, b)| (a.claim, b.claim)) {
+            // After a failover during the move, both storages have a claim with the same number.
+            Some((there, here)) if (there.term, &there.holder) == (here.term, &here.holder) => {
+                Ok(there.epoch >= here.epoch && here.end.is_none())
+            }
             _ => Err(StoreError::Unusable {
                 url: "that is the target".to_owned(),
                 why: "a site was promoted in it. Make sure that only one site writes, and use another target"

@@ -53,6 +53,11 @@ async fn a_copy_goes_on_after_a_move_but_not_after_a_promotion_there() {
     let there = Store::open(target.clone(), "c1", f.keys.clone()).await.unwrap();
     claim(&there, 1, 1, "a").await;
     copy().await.unwrap();
-    claim(&there, 2, 2, "b").await;
+    // The primary has changed on both sides of the move.
+    claim(&f.store, 1, 1, "a").await;
+    let newest = claim(&there, 2, 1, "a").await;
+    copy().await.unwrap();
+    assert_eq!(there.newest_site_claim(None).await.unwrap(), newest);
+    claim(&there, 3, 2, "b").await;
     assert!(copy().await.is_err_and(|error| error.to_string().contains("promoted")));
 }
