@@ -135,7 +135,7 @@ impl Postgres {
         let (own, now, is_open) = (state.orders(), &state.record.orders, state.why_no_readers().is_none());
         if *now != before && !(is_open && now.keys().all(|name| own.contains_key(name))) {
             let why = "the primary uses other collations now, so PostgreSQL starts again to compare them";
-            return Err(EngineError::Config(why.to_owned()));
+            return Err(EngineError::RestoreFailed(why.to_owned()));
         }
         Ok(is_open)
     }
