@@ -34,7 +34,9 @@ pub fn make_private(path: &Path) {
 /// data disk. The engine closes `conf`, because its database needs this folder.
 pub fn protect_node_folder(dir: &Path) {
     let entries = |dir: &Path| fs::read_dir(dir).into_iter().flatten().flatten();
-    for entry in entries(dir) {
+    // A data disk that is mounted at `volume` also has folders that the database's user must reach.
+    let disk = crate::data_home(dir);
+    for entry in entries(dir).filter(|entry| entry.path() != disk) {
         let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
         let is_folder = entry.file_type().is_ok_and(|kind| kind.is_dir());
         if PRIVATE.iter().any(|start| name.starts_with(start)) {

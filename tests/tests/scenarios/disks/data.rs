@@ -1,7 +1,7 @@
 //! The data and the agent's state on disks of their own.
 
 use std::fs;
-use std::os::unix::fs::symlink;
+use std::os::unix::fs::{MetadataExt as _, symlink};
 use std::path::Path;
 use std::time::Duration;
 
@@ -84,6 +84,8 @@ fn a_restore_and_a_replica_stay_on_their_disks(cluster: &Cluster, store: &TestSt
     commit_step(cluster, "a")?;
     let time = wait_restorable(cluster)?;
     verify_deep(cluster)?;
+    let copy = cluster.node("n1").dir.join(place(cluster)).join(place(cluster));
+    ensure!(fs::metadata(&copy)?.mode() & 0o007 == 0, "all users can enter {}", copy.display());
     if !cluster.is_on_volume() {
         let mut replica = TestReplica::new(cluster, store, &[])?;
         let (dir, disk) = (replica.dir.join("replica"), replica.dir.join("disk"));
