@@ -223,7 +223,8 @@ fn a_standby_that_is_too_far_behind_uses_the_store_unless_it_is_in_doubt() -> Re
 
         let clones = |events: String| {
             ensure!(events.contains("has a fresh copy of the data of"), "{events}");
-            Ok(())
+            // A clone ends two WAL segments, and the primary keeps no more than that.
+            wait_restorable(cluster).map(drop)
         };
         if backup_node != cluster.primary()? {
             clones(lose_copy(cluster, &backup_node)?).context("the backup is of the node's own files")?;
