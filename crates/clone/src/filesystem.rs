@@ -228,7 +228,8 @@ impl Filesystem for CloneFilesystem {
             if fetcher.files.is_local(&file, &range) {
                 tokio::task::spawn_blocking(move || data(file.read(offset, length), reply));
             } else {
-                reply.error(Errno::EIO);
+                // With EIO, the agent would take the copy for damaged, even after the store is repaired.
+                reply.error(Errno::from_i32(rustix::io::Errno::REMOTEIO.raw_os_error()));
             }
         });
     }

@@ -216,7 +216,7 @@ fn an_outage_delays_a_read_and_damage_fails_it() -> Result<()> {
     packs.iter().try_for_each(flip)?;
     match run(&clone, COLD) {
         Ok(found) => bail!("a damaged backup has given {found}"),
-        Err(error) => ensure!(format!("{error:#}").contains("Input/output error"), "{error:#}"),
+        Err(error) => ensure!(format!("{error:#}").contains("Remote I/O error"), "{error:#}"),
     }
     wait_until("the name of the pack", SOON, || has_problem("pack-")).with_context(|| clone.describe())?;
     let refused = parent.clone_with("refused", &[]).err().context("a damaged backup was cloned")?;
