@@ -32,17 +32,17 @@ recipe() {
                 install -m 755 "$here/install/mysqld.sh" "$dir/quick/mysqld" ;;
         presets) once complete presets ;;
         # The extra `server` brings the dependencies of all of Amazon's services. S3 needs only these.
-        moto) program=bin/moto_server; once complete from_pypi "$dir" 'moto[s3]==5.2.5' flask flask-cors ;;
+        moto) program=bin/moto_server; once complete from_pypi "$dir" 'moto[s3]==5.2.7' flask flask-cors ;;
         # This S3 refuses to overwrite an object, but ignores all other conditions.
         localbucket) program=bin/localbucket; once complete from_pypi "$dir" localbucket==1.2.1 ;;
         # This S3 ignores all conditions.
         s3rver) program=node_modules/.bin/s3rver; once complete from_npm "$dir" s3rver@3.7.1 ;;
-        azurite) program=node_modules/.bin/azurite-blob; once complete from_npm "$dir" azurite@3.35.0 ;;
+        azurite) program=node_modules/.bin/azurite-blob; once complete from_npm "$dir" azurite@3.38.0 ;;
         # For tests/drivers. The drivers for Java and PHP are in the group `ci`.
         drivers)
-            pypi=(sqlalchemy==2.1.10 psycopg==3.3.11 psycopg2-binary==2.9.13 asyncpg==0.32.0
+            pypi=(sqlalchemy==2.1.11 psycopg==3.3.11 psycopg2-binary==2.9.13 asyncpg==0.32.0
                 'pymysql[rsa]==1.2.4' psycopg-pool==3.3.4 django==5.2.20 mysql-connector-python==26.10.0)
-            npm=(pg@8.23.1 mysql2@3.27.0 knex@3.1.0)
+            npm=(pg@8.23.1 mysql2@3.27.0 knex@3.3.0)
             pins="${pypi[*]} ${npm[*]}"
             once complete drivers ;;
         cloud-init) once complete cloud_init ;;
@@ -77,7 +77,7 @@ mysql() {
 presets() {
     from_conda mongodb valkey-server
     from_pypi python pymongo
-    from_npm mongosh mongosh@2.12.0
+    from_npm mongosh mongosh@2.14.4
     ln -sf "$dir/mongosh/node_modules/.bin/mongosh" bin/
 }
 

@@ -39,6 +39,9 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
           generate-run-shell: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - name: Prepare
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

@@ -56,11 +56,11 @@ case "${1:-}" in
     ;;
 esac
 if ! command -v npm >/dev/null; then
-    echo "error: the console is built with Node.js 20 or later: install nodejs and npm" >&2
+    echo "error: the console is built with Node.js 26 or later: see https://nodejs.org/en/download" >&2
     exit 1
 fi
 cd crates/console/web
-npm ci --no-audit --no-fund --loglevel=error
+npm ci --engine-strict --no-audit --no-fund --loglevel=error
 npm run --silent types
 
 if [ -z "${1:-}" ]; then

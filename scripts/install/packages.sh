@@ -71,7 +71,6 @@ package() {
         java)
             apt=default-jre-headless dnf=java-latest-openjdk-headless
             apk=openjdk17-jre-headless pacman=jre-openjdk-headless ;;
-        node)      apt="nodejs npm" dnf=nodejs     apk="nodejs npm" pacman="nodejs npm" ;;
         chromium)  apt=chromium   dnf=chromium     apk=chromium   pacman=chromium ;;
         shellcheck) apt=shellcheck dnf=ShellCheck  apk=shellcheck pacman=shellcheck ;;
         dpkg-shlibdeps) apt=dpkg-dev dnf=dpkg-dev  apk=dpkg-dev   pacman=dpkg ;;
@@ -96,6 +95,11 @@ package() {
 missing=()
 postgres=
 need() { missing+=("$(package "$1")"); }
+# The distributions' Node.js is too old.
+check_node() {
+    have npm && node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' ||
+        die "Node.js 26 or later is missing: see https://nodejs.org/en/download"
+}
 need_programs() { for program in "$@"; do have "$program" || need "$program"; done; }
 for what in "$@"; do
     have cc || need cc
@@ -117,7 +121,7 @@ for what in "$@"; do
         continue
     fi
     if [ "$what" = console ] || [ "$what" = lint ]; then
-        if ! have node || ! have npm; then need node; fi
+        check_node
         [ "$what" != console ] || have chromium || need chromium
         [ "$what" != lint ] || have shellcheck || need shellcheck
         continue
@@ -153,7 +157,7 @@ for what in "$@"; do
             fi
             if [ "$what" = ci ]; then
                 have fusermount3 || need fuse
-                if ! have node || ! have npm; then need node; fi
+                check_node
                 if ! have named || ! have dig; then need bind; fi
                 have unbound || need unbound
                 if ! have prometheus || ! have promtool; then need prometheus; fi
