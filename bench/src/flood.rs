@@ -287,7 +287,7 @@ async fn send_handshake(to: &FloodTarget, port: u16, say: &[u8], patience: Durat
 /// Returns a TLS ClientHello. The flood sends the same bytes in each handshake: a handshake costs the
 /// neighbour nothing, and costs the server a signature.
 fn client_hello() -> Result<Vec<u8>> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = trine_platform::tls_provider();
     let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let mut config = config.with_root_certificates(RootCertStore::empty()).with_no_client_auth();
     config.alpn_protocols = vec![b"trine-rpc/1".to_vec(), b"http/1.1".to_vec(), b"postgresql".to_vec()];

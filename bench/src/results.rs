@@ -51,7 +51,7 @@ impl Results {
     /// Opens today's results.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
         fs::create_dir_all(dir).with_context(|| format!("making {}", dir.display()))?;
-        let json = dir.join(format!("{}.json", jiff::Zoned::now().date()));
+        let json = dir.join(format!("{}.json", jiff::ZonedDateTime::now().date()));
         let sections = match fs::read_to_string(&json) {
             Ok(text) => {
                 serde_json::from_str::<ResultsFile>(&text)

@@ -18,12 +18,13 @@ align_dependencies() {
     sed -i '/^\[profile\./,$d' "$1/Cargo.toml"
     awk '/^\[/ { keep = /^\[profile\.dev/ } keep && !/^trine/' Cargo.toml >>"$1/Cargo.toml"
     # An empty program that is built with the release, and depends on all that our tests depend on.
+    # But each release keeps the exact version of openraft that it names.
     mkdir -p "$1/crates/features/src"
     echo 'fn main() {}' >"$1/crates/features/src/main.rs"
     cargo tree --workspace --edges normal,dev --depth 1 --prefix none --no-dedupe --format '{p}|{f}' |
         sort -u | awk -F '|' '
             BEGIN { print "[package]\nname = \"features\"\nedition = \"2024\"" }
-            NF && !/^trine/ {
+            NF && !/^(trine|openraft)/ {
                 split($1, package, /[ +]/)
                 gsub(/[^,]+/, "\"&\"", $2)
                 printf "[dependencies.d%d]\npackage = \"%s\"\n", NR, package[1]
@@ -35,10 +36,9 @@ align_dependencies() {
 # Copies the compiled dependencies to $1. In a shared folder, cargo would take a release's crates for ours.
 copy_dependencies() {
     local ours=${CARGO_TARGET_DIR:-target}/debug
-    [ -d "$ours/deps" ] || return 0
-    mkdir -p "$1"
-    (cd "$ours" && find .fingerprint build deps -mindepth 1 -maxdepth 1 ! -name '*trine*' \
-        \( -type d -o -name 'lib*' \) -exec cp -a --reflink=auto --parents -t "$1" {} +)
+    [ -d "$ours/build" ] || return 0
+    mkdir -p "$1/build"
+    find "$ours/build" -mindepth 1 -maxdepth 1 ! -name 'trine*' -exec cp -a --reflink=auto -t "$1/build" {} +
 }
 
 build() (

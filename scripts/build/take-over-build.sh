@@ -17,10 +17,7 @@ git ls-files -z | while IFS= read -r -d '' file; do
     fi
 done
 # Cargo does not notice that some programs have the former clone's path in them.
-for list in "$target"/*/deps/*.d; do
-    if grep -qs '^# env-dep:CARGO_MANIFEST_DIR' "$list"; then
-        unit=${list%.d}
-        rm -rf "${list%/deps/*}"/.fingerprint/*-"${unit##*-}"
-    fi
+for list in "$target"/*/build/*/*/out/*.d; do
+    if grep -qs '^# env-dep:CARGO_MANIFEST_DIR' "$list"; then rm -rf "${list%/out/*}/fingerprint"; fi
 done
 echo "$PWD" >"$target/clone"

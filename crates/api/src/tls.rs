@@ -6,10 +6,10 @@ use std::io::{self, Read};
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::crypto::ring;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use trine_platform::tls_provider;
 
 use crate::http_server::ALPN_HTTP2;
 
@@ -17,7 +17,7 @@ use crate::http_server::ALPN_HTTP2;
 pub(crate) fn server_config(cert: &Path, key: &Path) -> io::Result<Arc<ServerConfig>> {
     let chain = certificates(cert)?;
     let private = PrivateKeyDer::from_pem_slice(&read_pem(key)?).map_err(|e| unusable(key, &e))?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(tls_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()
@@ -35,7 +35,7 @@ pub(crate) fn client_config(ca: &Path) -> io::Result<Arc<ClientConfig>> {
     for certificate in certificates(ca)? {
         roots.add(certificate).map_err(|e| unusable(ca, &e))?;
     }
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ClientConfig::builder_with_provider(tls_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_root_certificates(roots)

@@ -24,7 +24,7 @@ impl Month {
     #[must_use]
     pub fn of(minute: u64) -> Self {
         let time = i64::try_from(minute.saturating_mul(60)).ok().and_then(|s| Timestamp::from_second(s).ok());
-        let day = time.unwrap_or(Timestamp::MAX).to_zoned(TimeZone::UTC).date();
+        let day = time.unwrap_or(Timestamp::MAX).to_zoned_datetime(TimeZone::UTC).date();
         Self { first: day.first_of_month() }
     }
 
@@ -48,7 +48,7 @@ pub(crate) const MINUTES_PER_DAY: u64 = 24 * 60;
 
 /// The minute in which a day begins.
 fn minute_at(day: Date) -> u64 {
-    let start = day.to_zoned(TimeZone::UTC).map_or(0, |start| start.timestamp().as_second() / 60);
+    let start = day.to_zoned_datetime(TimeZone::UTC).map_or(0, |start| start.timestamp().as_second() / 60);
     u64::try_from(start).unwrap_or(0)
 }
 

@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::distr::Alphanumeric;
 use toml::{Table, Value};
 use trine_config::{CONFIG_FILE, Config, SECRETS_FILE, STORE_KEY_FILE, Secrets};

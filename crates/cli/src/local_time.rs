@@ -24,5 +24,5 @@ pub(crate) fn from_rfc3339(text: &str) -> String {
 }
 
 fn format(time: Timestamp, pattern: &str) -> String {
-    time.to_zoned(TimeZone::system()).strftime(pattern).to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime(pattern).to_string()
 }

@@ -26,7 +26,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
 
 fn table(s: &Status, width: usize) -> Vec<String> {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_content_arrangement(ContentArrangement::Dynamic);
     table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
     table.set_header(["REPLICA", "ADDRESS", "STATE", "STALENESS", "SESSIONS", "CPU", "WEIGHT"]);

@@ -3,12 +3,12 @@
 use jiff::civil::{DateTime, Time};
 use jiff::fmt::rfc2822;
 use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 /// Parses the argument of `--since`.
 pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
     let forms = "use an age (90m, 12h, 30d), a day (2026-12-01) or a day and a time (2026-12-01T14:30)";
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let day = match text.trim().to_ascii_lowercase().as_str() {
         "today" => now.date().to_string(),
         "yesterday" => now.date().saturating_sub(Span::new().days(1)).to_string(),
@@ -25,7 +25,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Span> {
 
 /// Parses an age or a time. A missing day or zone is that of `now`. `None`: the text is no time. An error: it
 /// is a time, but does not name exactly one moment.
-pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, String>> {
+pub(crate) fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
     let mut words: Vec<&str> = text.split_whitespace().collect();
     // `date` prints the zone before the year.
     if let [_, _, _, _, .., zone, year] = words.as_mut_slice()
@@ -70,7 +70,7 @@ pub(crate) fn parse_time(text: &str, now: &Zoned) -> Option<Result<Timestamp, St
 }
 
 /// Parses a text that has no zone.
-fn without_zone(text: &str, now: &Zoned) -> Option<DateTime> {
+fn without_zone(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     // The parsers of ISO 8601 would accept a zone, and ignore it.
     let iso =
         text.parse::<DateTime>().ok().filter(|_| !text.contains('[') && text.parse::<Timestamp>().is_err());
@@ -131,7 +131,7 @@ mod tests {
     #[test]
     fn a_day_in_words_begins_at_midnight() {
         let [earlier, later] = ["Yesterday", "today"].map(|day| parse_since(day).unwrap());
-        assert!(earlier < later && later.to_zoned(TimeZone::system()).time() == Time::midnight());
+        assert!(earlier < later && later.to_zoned_datetime(TimeZone::system()).time() == Time::midnight());
     }
 
     fn in_paris(text: &str) -> Option<Result<String, String>> {

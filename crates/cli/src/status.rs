@@ -69,7 +69,7 @@ async fn watch(client: &Client, json: bool) -> CliResult {
         };
         match &screen {
             Some(screen) => {
-                let clock = jiff::Zoned::now().strftime("%H:%M:%S").to_string();
+                let clock = jiff::ZonedDateTime::now().strftime("%H:%M:%S").to_string();
                 let hint = Colors::stdout().dim(&format!("{clock}   Ctrl-C to leave"));
                 screen.draw(&format!("{text}\n\n{hint}"));
             }
@@ -297,7 +297,7 @@ fn table(s: &Status, colors: Colors, width: usize) -> Vec<String> {
 
 fn plain_table(s: &Status, gap: u16, arrangement: ContentArrangement, width: usize) -> Vec<String> {
     let mut table = Table::new();
-    table.load_preset(comfy_table::presets::NOTHING);
+    table.load_style(comfy_table::presets::NOTHING);
     table.set_content_arrangement(arrangement);
     table.set_width(u16::try_from(width).unwrap_or(u16::MAX));
     table.set_header(["NODE", "ZONE", "ADDRESS", "ROLE", "STATE", "EPOCH", "POSITION", "LAG"]);

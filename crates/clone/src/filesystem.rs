@@ -8,15 +8,15 @@ use std::ffi::OsStr;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use fuser::{
-    BsdFileFlags, Errno, FileAttr, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, LockOwner,
-    OpenFlags, RenameFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
-    ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, LockOwner, Mode,
+    OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen,
+    ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use futures::future::join_all;
-use rustix::fs::{AtFlags, FallocateFlags, FileType, OFlags};
+use rustix::fs::{AtFlags, FallocateFlags, OFlags};
 use tokio::runtime::Handle;
 
 use crate::disk_file::DiskFile;
@@ -62,18 +62,11 @@ impl CloneFilesystem {
         self.runtime.spawn_blocking(move || answer(files.flush()));
     }
 
-    fn make(
-        &self,
-        request: &Request,
-        place: (INodeNo, &OsStr),
-        kind: FileType,
-        mode: u32,
-        reply: ReplyEntry,
-    ) {
+    fn make(&self, owner: Owner, place: (INodeNo, &OsStr), kind: FileType, mode: Mode, reply: ReplyEntry) {
         // Without root's rights, only this process's own user can use the mount.
         let is_root = rustix::process::geteuid().is_root();
-        let (uid, gid) = (is_root.then(|| request.uid()), is_root.then(|| request.gid()));
-        let new = NewAttributes { mode: Some(mode), uid, gid, ..NewAttributes::default() };
+        let (uid, gid) = (is_root.then_some(owner.uid), is_root.then_some(owner.gid));
+        let new = NewAttributes { mode: Some(mode.bits().into()), uid, gid, ..NewAttributes::default() };
         entry(self.inodes.create(place, kind, &new), reply);
     }
 
@@ -132,20 +125,13 @@ impl Filesystem for CloneFilesystem {
         &self,
         _: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        new: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
+        let SetAttr { uid, gid, size, atime, mtime, .. } = new;
+        let mode = new.mode.map(|mode| mode.bits().into());
         let change = |file: Arc<DiskFile>| {
             self.inodes.set_attributes(&file, &NewAttributes { mode, uid, gid, size, atime, mtime })?;
             self.inodes.attributes(&file)
@@ -156,19 +142,32 @@ impl Filesystem for CloneFilesystem {
     /// The kernel also creates regular files with this request.
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         _: u32,
-        _: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.make(request, (parent, name), FileType::from_raw_mode(mode), mode, reply);
+        self.make(owner, (parent, name), kind, mode, reply);
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        self.make(request, (parent, name), FileType::Directory, mode, reply);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.make(owner, (parent, name), FileType::Directory, mode, reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -187,6 +186,7 @@ impl Filesystem for CloneFilesystem {
         new_parent: INodeNo,
         new_name: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         empty(self.inodes.rename((parent, name), (new_parent, new_name), flags.bits()), reply);
@@ -196,7 +196,7 @@ impl Filesystem for CloneFilesystem {
         entry(self.inodes.link(number, parent, name), reply);
     }
 
-    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, _: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         // After this answer, the kernel opens and closes files without a request, and keeps their cache.
         reply.error(Errno::ENOSYS);
     }
@@ -267,10 +267,10 @@ impl Filesystem for CloneFilesystem {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         reply: ReplyEmpty,
     ) {
-        let flags = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let flags = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         // The other modes change the content. A database then writes zeros instead.
         if !FallocateFlags::KEEP_SIZE.contains(flags) {
             return reply.error(Errno::EOPNOTSUPP);

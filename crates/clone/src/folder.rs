@@ -144,7 +144,7 @@ impl CloneFolder {
             create().map_err(CloneError::file("create", &path))?;
         }
         File::create(self.journal()).map_err(CloneError::file("create", &self.journal()))?;
-        let encoded = postcard::to_stdvec(&(self.links_inode()?, layout));
+        let encoded = postcard::to_vec(&(self.links_inode()?, layout));
         let mut bytes = encoded.map_err(|e| CloneError::damaged(&self.path.join(LAYOUT), e))?;
         bytes.extend_from_slice(&xxh3_64(&bytes).to_le_bytes());
         self.write(LAYOUT, &bytes)

@@ -126,7 +126,7 @@ impl Inodes {
     pub(crate) fn create(
         &self,
         (parent, name): (INodeNo, &OsStr),
-        kind: fs::FileType,
+        kind: FileType,
         new: &NewAttributes,
     ) -> io::Result<FileAttr> {
         let parent = self.get(parent)?;
@@ -135,11 +135,11 @@ impl Inodes {
         if fs::unlink(&fresh) == Err(Errno::ISDIR) {
             fs::rmdir(&fresh)?;
         }
+        let make = |kind| fs::mknodat(CWD, &fresh, kind, Mode::RUSR | Mode::WUSR, 0);
         match kind {
-            fs::FileType::Directory => fs::mkdir(&fresh, Mode::RWXU)?,
-            fs::FileType::RegularFile | fs::FileType::Socket => {
-                fs::mknodat(CWD, &fresh, kind, Mode::RUSR | Mode::WUSR, 0)?;
-            }
+            FileType::Directory => fs::mkdir(&fresh, Mode::RWXU)?,
+            FileType::RegularFile => make(fs::FileType::RegularFile)?,
+            FileType::Socket => make(fs::FileType::Socket)?,
             _ => return Err(Errno::PERM.into()),
         }
         let file = Arc::new(DiskFile::open(CWD, fresh.as_os_str())?);

@@ -32,7 +32,7 @@ impl Journal {
         let opened = File::options().read(true).write(true).open(path);
         let file = opened.and_then(|mut file| file.read_to_end(&mut bytes).map(|_| file));
         let file = file.map_err(CloneError::file("read", path))?;
-        let records = || bytes.chunks_exact(RECORD_BYTES).map(decode);
+        let records = || bytes.as_chunks().0.iter().map(decode);
         let ranges: Vec<FileRange> = records().map_while(|record| Some(record?.0)).collect();
         let length = (ranges.len() * RECORD_BYTES) as u64;
         if records().flatten().any(|(_, durable)| durable > length) {
@@ -58,7 +58,7 @@ impl Journal {
 }
 
 /// Returns the range, and the length of the journal that was durable before it.
-fn decode(record: &[u8]) -> Option<(FileRange, u64)> {
+fn decode(record: &[u8; RECORD_BYTES]) -> Option<(FileRange, u64)> {
     let (fields, checksum) = record.split_last_chunk::<8>()?;
     let &[number, start, end, durable] = fields.as_chunks::<8>().0 else { return None };
     let [number, start, end, durable] = [number, start, end, durable].map(u64::from_le_bytes);
@@ -76,7 +76,7 @@ mod tests {
     fn the_released_record_is_read() {
         let fields = [1_u64, 2, 3, 40].map(u64::to_le_bytes).concat();
         let record = [&fields[..], &xxh3_64(&fields).to_le_bytes()].concat();
-        assert_eq!(decode(&record), Some(((1, 2..3), 40)), "see docs/formats.md");
+        assert_eq!(decode(&record.try_into().unwrap()), Some(((1, 2..3), 40)), "see docs/formats.md");
     }
 
     #[test]

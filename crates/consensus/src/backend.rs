@@ -17,10 +17,10 @@ const ATTEMPTS: (u32, Duration) = (300, Duration::from_millis(200));
 pub(crate) struct BoxedBackend(pub(crate) Box<dyn StorageBackend>, pub(crate) Arc<AtomicBool>);
 
 impl BoxedBackend {
-    fn with_space(&self, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn with_space(&self, write: impl Fn() -> Result<(), BackendError>) -> Result<(), BackendError> {
         for _ in 1..ATTEMPTS.0 {
             match write() {
-                Err(error)
+                Err(BackendError::Io(error))
                     if error.kind() == io::ErrorKind::StorageFull && self.1.load(Ordering::Relaxed) =>
                 {
                     std::thread::sleep(ATTEMPTS.1);
@@ -39,27 +39,27 @@ impl fmt::Debug for BoxedBackend {
 }
 
 impl StorageBackend for BoxedBackend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.with_space(|| self.0.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.0.sync_data()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.with_space(|| self.0.write(offset, data))
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.0.close()
     }
 
@@ -100,7 +100,8 @@ mod tests {
             let backend =
                 BoxedBackend(Box::new(redb::backends::InMemoryBackend::new()), Arc::new(is_open.into()));
             let is_full = Cell::new(true);
-            let write = || if is_full.take() { Err(io::ErrorKind::StorageFull.into()) } else { Ok(()) };
+            let full = || io::Error::from(io::ErrorKind::StorageFull).into();
+            let write = || if is_full.take() { Err(full()) } else { Ok(()) };
             assert_eq!(backend.with_space(write).is_ok(), is_open);
         }
     }

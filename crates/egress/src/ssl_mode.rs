@@ -17,7 +17,7 @@ pub fn checking(
     checks_name: bool,
     binds_channel: bool,
 ) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, rustls::Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = trine_platform::tls_provider();
     let algorithms = provider.signature_verification_algorithms;
     let verifier = Arc::new(Verifier { trusted, checks_name, binds_channel, algorithms });
     let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;

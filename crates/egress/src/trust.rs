@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use trine_platform::tls_provider;
 
 /// A bundle of all public CAs has less than a tenth of this.
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -47,7 +47,7 @@ pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>
 /// # Errors
 /// The TLS library refuses the settings.
 pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> io::Result<ClientConfig> {
-    let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let builder = ClientConfig::builder_with_provider(tls_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
     let builder = match Verifier::new(certificates) {
@@ -70,8 +70,7 @@ impl Verifier {
     fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let usual =
-            WebPkiServerVerifier::builder_with_provider(roots.into(), ring::default_provider().into());
+        let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider());
         Some(Self { usual: usual.build().ok()?, trusted })
     }
 }

@@ -105,7 +105,7 @@ impl<'a> CountGuard<'a> {
     /// Raises the counter by one. `None`: the counter has already reached `limit`.
     pub(crate) fn increment_below(count: &'a AtomicU64, limit: usize) -> Option<Self> {
         let limit = u64::try_from(limit).unwrap_or(u64::MAX);
-        count.fetch_update(Relaxed, Relaxed, |n| (n < limit).then_some(n + 1)).ok().map(|_| Self(count))
+        count.try_update(Relaxed, Relaxed, |n| (n < limit).then_some(n + 1)).ok().map(|_| Self(count))
     }
 }
 

@@ -1,7 +1,7 @@
 //! Chooses the database of a new session by weights and sessions.
 
-use rand::Rng;
 use rand::distr::weighted::WeightedIndex;
+use rand::{Rng, RngExt};
 
 /// A database that may get the session.
 #[derive(Clone, Copy, Debug)]

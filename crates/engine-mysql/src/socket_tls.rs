@@ -51,7 +51,7 @@ impl Mysql {
         let [authority, own, key] = FILES.map(|name| safe_fs::read_to_string(&self.paths.sockets.join(name)));
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_slice(authority?.as_bytes())?)?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = trine_platform::tls_provider();
         let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
         let config = config.with_root_certificates(roots);
         if !shows_certificate {

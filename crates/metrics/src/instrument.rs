@@ -79,7 +79,7 @@ impl Counter {
     /// Adds `more`, which must not be negative.
     pub fn add(&self, more: f64) {
         let sum = |bits| Some((f64::from_bits(bits) + more).to_bits());
-        let _ = self.0.fetch_update(Relaxed, Relaxed, sum);
+        let _ = self.0.try_update(Relaxed, Relaxed, sum);
     }
 
     /// Sets the sum. For a sum that the operating system, the database or another part of the agent keeps.

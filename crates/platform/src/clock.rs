@@ -23,14 +23,12 @@ pub trait Clock: Send + Sync + fmt::Debug + 'static {
 
     /// Returns the time limit that is `usual` without load. For each limit whose end kills something, or
     /// makes it begin anew.
-    #[expect(clippy::disallowed_methods, reason = "a real process runs one node")]
     fn patient(&self, usual: Duration) -> Duration {
         patience::patient(usual)
     }
 
     /// Sets the factor of [`Self::patient`]. By default it holds for the whole process, so the clocks of
     /// nodes that share a process override both methods.
-    #[expect(clippy::disallowed_methods, reason = "a real process runs one node")]
     fn set_patience(&self, patience: Patience) {
         patience::set_patience(patience);
     }

@@ -233,9 +233,7 @@ impl Disk for FileDisk {
             .truncate(false)
             .open(&path)
             .map_err(failed("open", &path))?;
-        let backend = redb::backends::FileBackend::new(file)
-            .map_err(|e| failed("lock", &path)(io::Error::other(e.to_string())))?;
-        Ok(Box::new(backend))
+        Ok(Box::new(redb::backends::FileBackend::new(file)))
     }
 }
 

@@ -35,6 +35,7 @@ mod rate_limited_log;
 mod relay_threads;
 mod resolver;
 mod tcp_info;
+mod tls;
 
 pub use allocator::release_large_buffers;
 pub use blocking::Blocking;
@@ -63,3 +64,4 @@ pub use program::{ConfiguredProgram, ProgramError};
 pub use rate_limited_log::RateLimitedLog;
 pub use relay_threads::{LostWork, RelaySlot, RelayThreads};
 pub use resolver::Resolver;
+pub use tls::tls_provider;

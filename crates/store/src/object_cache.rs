@@ -28,8 +28,7 @@ impl ObjectCache {
     /// Keeps a copy if there is room. A restore does not need the copy, so an error is ignored.
     pub(crate) async fn put(&self, name: &str, object: &[u8]) {
         let size = (object.len() as u64).next_multiple_of(DISK_BLOCK_BYTES);
-        if self.room.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(size)).is_ok()
-        {
+        if self.room.try_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(size)).is_ok() {
             let _ = tokio::fs::write(self.path(name), object).await;
         }
     }

@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::crypto::ring::default_provider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
+use trine_platform::tls_provider;
 
 use crate::Identity;
 use crate::shown_certificate::ShownCertificate;
@@ -50,7 +50,7 @@ fn load(cert: &Path, key: &Path) -> io::Result<CertifiedKey> {
     let text = fs::read(key).map_err(|e| unusable("key_file", key, e))?;
     let der = PrivateKeyDer::from_pem_slice(&text);
     let der = der.map_err(|_| unusable("key_file", key, "it has no key in PEM without a passphrase"))?;
-    CertifiedKey::from_der(chain, der, &default_provider())
+    CertifiedKey::from_der(chain, der, &tls_provider())
         .map_err(|e| unusable("key_file", key, format!("it is not a key for endpoint.cert_file ({e})")))
 }
 
@@ -75,7 +75,7 @@ fn client_verifier(authorities: Option<&Path>) -> io::Result<Arc<dyn ClientCertV
     let Some(path) = authorities else { return Ok(WebPkiClientVerifier::no_client_auth()) };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(certificates("client_ca_file", path)?);
-    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::new(default_provider()));
+    let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_provider());
     clients.allow_unauthenticated().build().map_err(|e| unusable("client_ca_file", path, e))
 }
 
@@ -105,7 +105,7 @@ impl Identity {
             Some((cert, key)) => Arc::new(TeamCertificate { team: keep_loaded(cert, key)?, node }),
             None => node,
         };
-        let config = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+        let config = ServerConfig::builder_with_provider(tls_provider());
         let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let verifier = client_verifier(authorities.as_deref())?;
         Ok(Arc::new(config.with_client_cert_verifier(verifier).with_cert_resolver(resolver)))

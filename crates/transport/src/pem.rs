@@ -1,14 +1,13 @@
 //! Questions about certificates in PEM.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::RootCertStore;
-use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
+use trine_platform::tls_provider;
 use trine_protocol::NodeName;
 
 use crate::certificate::CertificateInfo;
@@ -38,8 +37,7 @@ pub fn is_issued(certificate: &str, authorities: &str, node: &NodeName) -> bool 
         let (leaf, rest) = chain.split_first()?;
         let info = CertificateInfo::parse(leaf).ok().filter(|info| info.common_name == node.as_str())?;
         let at = UnixTime::now().as_secs().min(info.not_after.0.try_into().ok()?);
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::new(default_provider()));
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots.into(), tls_provider());
         let at = UnixTime::since_unix_epoch(Duration::from_secs(at));
         verifier.build().ok()?.verify_client_cert(leaf, rest, at).ok()
     };
@@ -50,7 +48,7 @@ pub fn is_issued(certificate: &str, authorities: &str, node: &NodeName) -> bool 
 #[must_use]
 pub fn is_key_of(key: &str, certificate: &str) -> bool {
     PrivateKeyDer::from_pem_slice(key.as_bytes())
-        .is_ok_and(|key| CertifiedKey::from_der(certificates(certificate), key, &default_provider()).is_ok())
+        .is_ok_and(|key| CertifiedKey::from_der(certificates(certificate), key, &tls_provider()).is_ok())
 }
 
 /// The certificates or keys of a text, one by one.

@@ -9,7 +9,6 @@ use std::fmt;
 use std::io;
 use std::sync::{Arc, PoisonError, RwLock};
 
-use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
@@ -17,7 +16,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
-use trine_platform::{BoxStream, expect_keepalive};
+use trine_platform::{BoxStream, expect_keepalive, tls_provider};
 use trine_protocol::ClientOrigin;
 
 use crate::certificate::{CertificateInfo, peer_name};
@@ -76,7 +75,7 @@ impl ReplicaAcceptor {
         let cluster_id = info.cluster_id.ok_or(CertificateError::NoCluster)?;
         let own = rcgen::generate_simple_self_signed([SERVER_NAME.to_owned()]).map_err(setup)?;
         let key = PrivatePkcs8KeyDer::from(own.signing_key.serialize_der());
-        let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key.into(), &default_provider());
+        let key = CertifiedKey::from_der(vec![own.cert.der().clone()], key.into(), &tls_provider());
         let shown = ShownCertificate::new(key.map_err(setup)?);
         let tls = Arc::new(RwLock::new(acceptor(ca_pem, shown.clone())?));
         Ok(Self { tls, shown, certificate: own.cert.pem(), cluster_id })
@@ -131,7 +130,7 @@ impl ReplicaAcceptor {
 }
 
 fn acceptor(ca_pem: &str, shown: Arc<ShownCertificate>) -> Result<TlsAcceptor, ReplicaAcceptorError> {
-    let (mut roots, provider) = (RootCertStore::empty(), Arc::new(default_provider()));
+    let (mut roots, provider) = (RootCertStore::empty(), tls_provider());
     for ca in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         roots.add(ca.map_err(CertificateError::NotPem)?).map_err(setup)?;
     }

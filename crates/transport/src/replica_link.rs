@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
-use trine_platform::{BoxStream, Network, expect_keepalive};
+use trine_platform::{BoxStream, Network, expect_keepalive, tls_provider};
 use trine_protocol::ClientOrigin;
 
 use crate::replica_acceptor::{ACCEPTED, CLIENT, KILL, PROBE, SERVER_NAME, SESSION};
@@ -40,7 +40,7 @@ impl ReplicaLink {
     ) -> Result<Self, CertificateError> {
         let certificate =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(CertificateError::NotPem)?;
-        let algorithms = ring::default_provider().signature_verification_algorithms;
+        let algorithms = tls_provider().signature_verification_algorithms;
         let mut tls = (*identity.stream).clone();
         tls.dangerous().set_certificate_verifier(Arc::new(PinnedCertificate { certificate, algorithms }));
         tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
@@ -191,7 +191,7 @@ mod tests {
 
         let (cert, key) = authority.issue_for_database(&"n1".parse().unwrap()).unwrap();
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-        let provider = Arc::new(ring::default_provider());
+        let provider = tls_provider();
         let pinned =
             PinnedCertificate { certificate, algorithms: provider.signature_verification_algorithms };
         let tls = ClientConfig::builder_with_provider(provider)

@@ -103,7 +103,7 @@ impl Checkpoint {
 }
 
 fn encode(content: &impl Serialize) -> Result<Vec<u8>, VolumeError> {
-    let mut bytes = postcard::to_stdvec(content).map_err(|_| VolumeError::TooLarge)?;
+    let mut bytes = postcard::to_vec(content).map_err(|_| VolumeError::TooLarge)?;
     bytes.extend(xxh3_64(&bytes).to_le_bytes());
     Ok(bytes)
 }

@@ -69,7 +69,7 @@ fn checksum(before: u64, body: &[u8]) -> u64 {
 pub(crate) fn encode(op: &Op<'_>, after: LogMark, buffer: &mut Vec<u8>) -> Option<LogMark> {
     buffer.clear();
     buffer.resize(HEADER, 0);
-    *buffer = postcard::to_extend(op, std::mem::take(buffer)).ok()?;
+    postcard::to_extend(op, buffer).ok()?;
     let body = buffer.get(HEADER..)?;
     if body.len() > MAX_BODY {
         return None;
@@ -121,12 +121,9 @@ impl<'a> Iterator for Entries<'a> {
 ///
 /// # Errors
 /// The body is not an operation of this version of the log.
-pub(crate) fn decode(body: &[u8]) -> Result<Op<'_>, postcard::Error> {
-    match postcard::take_from_bytes(body)? {
-        (op, []) => Ok(op),
-        // A newer version has added a field. Without this field, the operation would have another effect.
-        _ => Err(postcard::Error::SerdeDeCustom),
-    }
+pub(crate) fn decode(body: &[u8]) -> Result<Op<'_>, impl std::error::Error + use<>> {
+    // Further bytes are a field of a newer version. Without it, the operation would have another effect.
+    postcard::from_bytes_exact(body)
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ impl Shared {
             return CopyDigest::Unsure;
         }
         match region {
-            Region::Tree => match postcard::to_stdvec(tree) {
+            Region::Tree => match postcard::to_vec(tree) {
                 Ok(bytes) => CopyDigest::Hash(xxh3_64(&bytes)),
                 Err(_) => CopyDigest::Unreadable,
             },

@@ -48,7 +48,7 @@ impl Administrator {
     /// Never returns.
     pub(super) async fn run(mut self) {
         // Each request costs a handshake, so only every third turn looks at the result.
-        for turn in 0_u64.. {
+        for turn in 0..u64::MAX {
             sleep(Duration::from_millis(100)).await;
             let (next, is_waiting) = {
                 let world = lock(&self.world);

@@ -1,7 +1,7 @@
 //! The conditions of a run.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::firewall::FirewallRule;

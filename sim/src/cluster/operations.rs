@@ -1,7 +1,7 @@
 //! Runs in which planned operations of all kinds meet each other, and crashes.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::plan::{Alteration, Chore, Fault, Plan, Step, TargetNode};
 use super::product::Product;

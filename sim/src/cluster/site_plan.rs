@@ -1,7 +1,7 @@
 //! What happens to two sites and their store in one run.
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::plan::{Chore, Fault, Plan, TargetNode};

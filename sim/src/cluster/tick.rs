@@ -1,6 +1,6 @@
 //! The passing of time: what the machines, the databases and the links do in each millisecond.
 
-use rand::Rng;
+use rand::RngExt;
 use trine_engine_core::Role;
 use trine_protocol::NodeName;
 

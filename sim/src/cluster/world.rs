@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use trine_engine_core::{CopyId, EpochHistory, ProcessState};
 use trine_protocol::{Epoch, NodeName, NodeSpecification};

@@ -138,7 +138,7 @@ impl Visit<'_> for Sources {
     }
 
     fn visit_item_impl(&mut self, item: &syn::ItemImpl) {
-        let name = item.trait_.as_ref().map(|(_, path, _)| &path.segments.last().unwrap().ident);
+        let name = item.trait_.as_ref().map(|(path, _)| &path.segments.last().unwrap().ident);
         if let Some(name) = name.filter(|name| *name == "Serialize" || *name == "Deserialize") {
             self.lines.insert(format!("{} has its own {name}", item.self_ty.to_token_stream()));
         }

@@ -222,8 +222,8 @@ fn built(name: &str, variable: &str) -> Result<PathBuf> {
         return Ok(path.into());
     }
     let own = std::env::current_exe()?;
-    // target/debug/deps/a-test or target/debug/a-program
-    let found = own.ancestors().skip(1).take(2).map(|d| d.join(name)).find(|p| p.is_file());
+    // target/debug/build/PACKAGE/HASH/out/a-test or target/debug/a-program
+    let found = own.ancestors().skip(1).take(5).map(|d| d.join(name)).find(|p| p.is_file());
     found.with_context(|| {
         format!("{name} is not built: run `cargo build --workspace` (or `make test`), or set {variable}")
     })

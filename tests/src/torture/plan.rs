@@ -5,8 +5,8 @@
 //! are not reproducible, because they depend on real processes and real time. So two runs with the same seed
 //! can find different problems.
 
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng as _, SeedableRng as _};
 use serde::{Deserialize, Serialize};
 
 use super::engine::TestedEngine;
@@ -51,7 +51,7 @@ impl TortureStep {
 }
 
 /// The steps of a seed, as an endless iterator.
-#[derive(Clone, Debug)]
+#[derive(Debug)]
 pub struct TorturePlan {
     engine: TestedEngine,
     random: ChaCha8Rng,
@@ -378,29 +378,29 @@ mod tests {
 
     #[test]
     fn hardware_adds_each_of_its_faults_in_both_roles() {
-        let plan = TorturePlan::new(1, TestedEngine::Postgres);
-        let steps = plan.clone().with_hardware(HardwareShare::Some).take(84);
+        let plan = || TorturePlan::new(1, TestedEngine::Postgres);
+        let steps = plan().with_hardware(HardwareShare::Some).take(84);
         let (added, others): (Vec<_>, Vec<_>) = steps.partition(|step| step.hardware_fault().is_some());
-        assert!(plan.take(70).eq(others));
+        assert!(plan().take(70).eq(others));
         let added: std::collections::BTreeSet<_> = added.iter().map(|s| (s.faults[0].kind, s.on)).collect();
         assert_eq!(added.len(), 14);
     }
 
     #[test]
     fn outages_only_add_steps() {
-        let plan = TorturePlan::new(1, TestedEngine::Postgres).with_hardware(HardwareShare::Some);
-        let steps = plan.clone().with_outages(HardwareShare::Some).take(40);
+        let plan = || TorturePlan::new(1, TestedEngine::Postgres).with_hardware(HardwareShare::Some);
+        let steps = plan().with_outages(HardwareShare::Some).take(40);
         let (added, others): (Vec<_>, Vec<_>) =
             steps.partition(|s| OUTAGES.contains(&(s.faults[0].kind, s.on)));
-        assert!(plan.take(32).eq(others) && added.iter().map(|s| (s.faults[0].kind, s.on)).eq(OUTAGES));
+        assert!(plan().take(32).eq(others) && added.iter().map(|s| (s.faults[0].kind, s.on)).eq(OUTAGES));
     }
 
     #[test]
     fn lying_disks_only_add_steps() {
-        let plan = TorturePlan::new(1, TestedEngine::Postgres).with_outages(HardwareShare::Some);
-        let steps = plan.clone().with_lies(HardwareShare::Some).take(20);
+        let plan = || TorturePlan::new(1, TestedEngine::Postgres).with_outages(HardwareShare::Some);
+        let steps = plan().with_lies(HardwareShare::Some).take(20);
         let (added, others): (Vec<_>, Vec<_>) = steps.partition(|s| s.faults[0].kind == FaultKind::DiskLies);
-        assert!(plan.take(18).eq(others));
+        assert!(plan().take(18).eq(others));
         assert!(added.iter().map(|s| s.on).eq([FaultTarget::Primary, FaultTarget::Standby]));
     }
 

@@ -227,7 +227,7 @@ impl WorkloadClient {
                 (Span::unknown(asked), None)
             }
             Ok(response) => {
-                let (by, client) = (response.by, Some(self.number).filter(|_| !self.is_witness()));
+                let (by, client) = (response.by, (!self.is_witness()).then_some(self.number));
                 self.record(|h| {
                     h.answers.push(AnswerRecord { asked, at, by, write: write.is_some(), client })
                 });

@@ -223,7 +223,7 @@ fn last_complete_event(text: &[u8]) -> Option<(u64, usize)> {
 /// The day (UTC) of a time in milliseconds since the Unix epoch.
 fn day_of(ms: u64) -> Date {
     let time = i64::try_from(ms).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
-    time.unwrap_or(Timestamp::MAX).to_zoned(jiff::tz::TimeZone::UTC).date()
+    time.unwrap_or(Timestamp::MAX).to_zoned_datetime(jiff::tz::TimeZone::UTC).date()
 }
 
 #[cfg(test)]

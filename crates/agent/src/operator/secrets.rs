@@ -68,7 +68,7 @@ pub(super) async fn rotate(node: &Node, request: SecretRotation, actor: Actor) -
     edit.records.extend([SecretsRecord { id: set.id, ..record }.entry()]);
     edit.summary = format!("a new {what}");
     let revision = Some(revise(node, Some(actor), &state, edit).await?);
-    let value = Some(value).filter(|_| request.secret != SecretKind::SuperuserPassword);
+    let value = (request.secret != SecretKind::SuperuserPassword).then_some(value);
     Ok(Rotated { revision, effects, old_until_ms, value })
 }
 

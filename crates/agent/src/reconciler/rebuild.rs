@@ -204,7 +204,7 @@ async fn copy(
             .map_err(costly_error(CostlyStep::Copy, "can't copy the primary's data"))?;
         let source = node.cluster_view.borrow().reports.get(primary).map(|full| full.report.proof);
         let proof = source.unwrap_or_default().max(Proof::Unproved);
-        let clone_of = Some(primary.clone()).filter(|_| !is_founding || proof < Proof::Proved);
+        let clone_of = (!is_founding || proof < Proof::Proved).then(|| primary.clone());
         node.proof.note_new_copy(proof, clone_of, node.clock.wall_ms());
         format!("{} has a fresh copy of the data of {primary}", node.me())
     };

@@ -158,7 +158,7 @@ async fn stand_for_elections(node: &Node, sealed: Sealed) -> Infallible {
             reported = Some(epoch);
         }
         if states.changed().await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<()>().await;
         }
     }
 }

@@ -436,7 +436,7 @@ async fn connect_http2() -> (Node, TokioIo<TlsStream<TcpStream>>) {
 
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.to_pem().0.as_bytes()).unwrap()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = trine_platform::tls_provider();
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

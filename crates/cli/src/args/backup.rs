@@ -248,7 +248,7 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     }
     let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or \
                  position:3:57), or name:BACKUP";
-    let time = parse_time(text, &jiff::Zoned::now()).ok_or(forms)??;
+    let time = parse_time(text, &jiff::ZonedDateTime::now()).ok_or(forms)??;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
     }

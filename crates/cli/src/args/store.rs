@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use trine_store::{RestoreTarget, StoreUrl};
 
 use super::backup::{KeyFileArgs, StoreArgs, parse_target};
@@ -141,7 +141,7 @@ fn parse_end(text: &str) -> Result<u64, String> {
     if text.trim().strip_suffix('M').is_some_and(|number| number.trim().parse::<f64>().is_ok()) {
         return Err("M could mean minutes or months: use min or mo".to_owned());
     }
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let time = match parse_duration(text) {
         Some(span) => now.checked_add(span).ok().map(|time| time.timestamp()),
         None => parse_since(text).ok(),

@@ -120,8 +120,7 @@ fn proc_net_hex(ip: IpAddr) -> String {
         IpAddr::V4(a) => a.octets().to_vec(),
         IpAddr::V6(a) => a.octets().to_vec(),
     };
-    let words = bytes.chunks_exact(4).filter_map(|w| Some(u32::from_ne_bytes(w.try_into().ok()?)));
-    words.map(|w| format!("{w:08X}")).collect()
+    bytes.as_chunks().0.iter().map(|word| format!("{:08X}", u32::from_ne_bytes(*word))).collect()
 }
 
 #[cfg(test)]

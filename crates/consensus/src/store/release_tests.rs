@@ -96,30 +96,30 @@ struct CrashingLog {
 }
 
 impl CrashingLog {
-    fn change(&self) -> io::Result<()> {
+    fn change(&self) -> Result<(), redb::BackendError> {
         let is_up = self.changes_left.fetch_sub(1, Ordering::Relaxed) > 0;
-        if is_up { Ok(()) } else { Err(io::Error::other("the machine has stopped")) }
+        if is_up { Ok(()) } else { Err(io::Error::other("the machine has stopped").into()) }
     }
 }
 
 impl redb::StorageBackend for CrashingLog {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         self.log.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         self.log.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         self.change().and_then(|()| self.log.set_len(len))
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         self.change()
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         const SECTOR: usize = 512;
         if self.changes_left.load(Ordering::Relaxed) == 0 {
             self.log.write(offset, &data[..data.len().min(SECTOR)])?;

@@ -192,23 +192,23 @@ impl Disk for PanickingDisk {
 struct PanickingLog;
 
 impl redb::StorageBackend for PanickingLog {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(1 << 20)
     }
 
-    fn read(&self, _offset: u64, _out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, _offset: u64, _out: &mut [u8]) -> Result<(), redb::BackendError> {
         panic!("a broken page")
     }
 
-    fn set_len(&self, _len: u64) -> io::Result<()> {
+    fn set_len(&self, _len: u64) -> Result<(), redb::BackendError> {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         Ok(())
     }
 
-    fn write(&self, _offset: u64, _data: &[u8]) -> io::Result<()> {
+    fn write(&self, _offset: u64, _data: &[u8]) -> Result<(), redb::BackendError> {
         Ok(())
     }
 }

@@ -12,8 +12,8 @@ use bollard::Docker;
 use bollard::errors::Error;
 use bollard::exec::{CreateExecOptions, StartExecResults};
 use bollard::query_parameters::{
-    CreateContainerOptionsBuilder, CreateImageOptionsBuilder, ListContainersOptionsBuilder,
-    RemoveContainerOptionsBuilder,
+    CreateContainerOptionsBuilder, CreateImageOptionsBuilder, InspectImageOptions,
+    ListContainersOptionsBuilder, RemoveContainerOptionsBuilder,
 };
 use futures::StreamExt;
 use tokio::time::timeout;
@@ -164,7 +164,7 @@ impl Containers {
         c: &ContainerSpec,
     ) -> Result<(), ContainerError> {
         let image = c.image.clone();
-        let there = match docker.inspect_image(&image).await {
+        let there = match docker.inspect_image(&image, None::<InspectImageOptions>).await {
             Ok(_) => true,
             Err(Error::DockerResponseServerError { status_code: 404, .. }) => false,
             Err(e) => {
@@ -198,7 +198,10 @@ impl Containers {
 /// daemon does not answer.
 pub(crate) async fn image_id(c: &ContainerSpec) -> Option<String> {
     let docker = open(&socket(c.socket.as_deref()).ok()?, REQUEST_TIMEOUT.as_secs()).await.ok()?;
-    let found = timeout(REQUEST_TIMEOUT, docker.inspect_image(&c.image)).await.ok()?.ok()?;
+    let found = timeout(REQUEST_TIMEOUT, docker.inspect_image(&c.image, None::<InspectImageOptions>))
+        .await
+        .ok()?
+        .ok()?;
     found.id.map(|id| format!("image {} with the id {id}", c.image))
 }
 

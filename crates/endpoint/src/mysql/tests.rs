@@ -2,7 +2,7 @@
 
 mod boundary;
 
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::*;
 

@@ -7,7 +7,7 @@ use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
 use trine_endpoint::{Endpoint, EndpointKind, EndpointLimits, Route, Target, WireProtocol};
-use trine_platform::{BootClock, Network, RelayThreads, TcpNetwork};
+use trine_platform::{BootClock, Network, RelayThreads, TcpNetwork, tls_provider};
 use trine_protocol::Epoch;
 
 use crate::common::{Setup, logged_in, msg, packet, startup, within};
@@ -225,7 +225,7 @@ async fn it_runs_on_any_network() {
 pub(crate) fn certificate() -> (Arc<rustls::ServerConfig>, rustls::RootCertStore) {
     let made = rcgen::generate_simple_self_signed(["n1".to_owned()]).unwrap();
     let key = rustls::pki_types::PrivateKeyDer::try_from(made.signing_key.serialize_der()).unwrap();
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tls_provider();
     let server = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()
@@ -238,7 +238,7 @@ pub(crate) fn certificate() -> (Arc<rustls::ServerConfig>, rustls::RootCertStore
 }
 
 pub(crate) fn connector(roots: rustls::RootCertStore, alpn: Option<&str>) -> TlsConnector {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = tls_provider();
     let mut client = rustls::ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

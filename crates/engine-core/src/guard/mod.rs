@@ -493,12 +493,12 @@ fn tail_blocking(path: &Path, bytes: u64) -> String {
     let read = || -> io::Result<Vec<u8>> {
         let mut f = std::fs::File::open(path)?;
         let length = f.metadata()?.len();
-        let (start, mut before) = (length.saturating_sub(bytes), [b'\n']);
+        let (start, mut before) = (length.saturating_sub(bytes), *b"\n");
         if start > 0 {
             f.seek(SeekFrom::Start(start - 1))?;
             f.read_exact(&mut before)?;
         }
-        let mut content = if before == [b'\n'] { Vec::new() } else { vec![b'\t'] };
+        let mut content = if before == *b"\n" { Vec::new() } else { vec![b'\t'] };
         f.take(bytes).read_to_end(&mut content)?;
         Ok(content)
     };

@@ -96,7 +96,7 @@ fn read_chunk(
     if (bytes.len() as u64) < length {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    Ok((bytes, Some(file).filter(|_| left > CHUNK_BYTES as u64)))
+    Ok((bytes, (left > CHUNK_BYTES as u64).then_some(file)))
 }
 
 /// Lists the folder `below`, which is empty or ends with `/`, and all folders in it.

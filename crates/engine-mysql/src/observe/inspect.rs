@@ -233,7 +233,7 @@ impl Mysql {
             let applies = status.applies && self.running().following.is_some();
             let progress = ReplayProgress {
                 is_streaming: seen.streaming,
-                received: Some(received).filter(|_| applies),
+                received: applies.then_some(received),
                 replayed: last,
                 is_paused: false,
                 is_blocked: false,

@@ -24,7 +24,7 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         .prefer_socket(false)
         .user(user.or(std::env::var("USER").ok()))
         .pass(password.map(str::to_owned).or(get("password")).or(std::env::var("MYSQL_PWD").ok()))
-        .tcp_keepalive(u32::try_from(CONNECT_TIMEOUT.as_millis()).ok())
+        .tcp_keepalive(Some(CONNECT_TIMEOUT))
         .max_allowed_packet(Some(1 << 30));
     let is_on = |key: &str| get(key).map(|value| !["0", "off", "false"].contains(&&*value.to_lowercase()));
     let options = options.enable_cleartext_plugin(is_on("enablecleartextplugin") == Some(true));
@@ -50,7 +50,7 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         .with_danger_skip_domain_validation(mode != "verify_identity")
         // The driver skips the name only if the error's text has this word, and rustls writes only the name.
         .with_danger_tls_hostname_override((mode == "verify_ca").then_some("NotValidForName"));
-    let tls = Some(tls).filter(|_| mode != "disabled" && !all.contains_key("socket"));
+    let tls = (mode != "disabled" && !all.contains_key("socket")).then_some(tls);
     in_time(async {
         match Conn::new(options.clone().ssl_opts(tls)).await {
             Err(Error::Driver(_) | Error::Io(_)) if mode == "preferred" => Ok(Conn::new(options).await?),

@@ -7,7 +7,6 @@ use std::{fs, io};
 
 use async_trait::async_trait;
 use rustls::ServerConfig;
-use rustls::crypto::ring;
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
@@ -52,7 +51,7 @@ impl Network for TlsNetwork {
 fn server_config(authority: &Authority) -> Arc<ServerConfig> {
     let (cert, key) = authority.issue(&"n1".parse().unwrap(), &["10.0.0.9".parse().unwrap()]).unwrap();
     let chain = CertificateDer::pem_slice_iter(cert.as_bytes()).collect::<Result<Vec<_>, _>>().unwrap();
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(trine_platform::tls_provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_no_client_auth()

@@ -369,7 +369,7 @@ impl BaseWriter {
         let numbers = self.manifest.index_parts.numbers();
         let name = self.manifest.index_name(numbers.end);
         // The part stays until it is stored: a repeated request must have the same content.
-        let content = postcard::to_stdvec(&self.part).map_err(|_| StoreError::Encode(name.clone()))?;
+        let content = postcard::to_vec(&self.part).map_err(|_| StoreError::Encode(name.clone()))?;
         self.store.create(&name, content.into(), |a, b| a == b).await?;
         self.manifest.index_parts = IndexParts::new(numbers.start..numbers.end + 1);
         self.part = IndexPart::default();

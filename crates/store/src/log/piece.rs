@@ -60,7 +60,7 @@ pub(crate) struct Piece {
 
 impl Piece {
     pub(super) fn encode(marks: &[Mark], log: &[u8]) -> Option<Bytes> {
-        Some([&postcard::to_stdvec(marks).ok()?, log].concat().into())
+        Some([&postcard::to_vec(marks).ok()?, log].concat().into())
     }
 
     pub(crate) fn decode(content: &Bytes) -> Option<Self> {

@@ -148,7 +148,7 @@ impl Store {
         marks: &[Mark],
         content: &PieceContent,
     ) -> Result<(), StoreError> {
-        let log = postcard::to_stdvec(content).ok().filter(|_| fills(piece, &content.batch.transactions));
+        let log = postcard::to_vec(content).ok().filter(|_| fills(piece, &content.batch.transactions));
         let encoded = log.and_then(|log| Piece::encode(marks, &log));
         // Another node may have stored the same transactions, with other bytes.
         self.create(&piece.path(), encoded.ok_or(StoreError::Encode(piece.path()))?, |_, _| true).await

@@ -12,7 +12,10 @@ async fn connect(ca: &Authority, address: SocketAddr, protocol: String) -> TlsSt
     let mut roots = rustls::RootCertStore::empty();
     roots.add(certificate(&ca.to_pem().0)).unwrap();
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();
-    let builder = rustls::ClientConfig::builder().with_root_certificates(roots);
+    let builder = rustls::ClientConfig::builder_with_provider(trine_platform::tls_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots);
     let mut config = builder.with_client_auth_cert(vec![certificate(&own)], key).unwrap();
     config.alpn_protocols = vec![protocol.into()];
     let connector = tokio_rustls::TlsConnector::from(Arc::new(config));

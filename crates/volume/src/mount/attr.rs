@@ -109,7 +109,8 @@ impl Caller {
 
 impl From<&Request> for Caller {
     fn from(request: &Request) -> Self {
-        Self { uid: request.uid(), gid: request.gid() }
+        // A caller without ids is not root, and is in no group.
+        Self { uid: request.uid().unwrap_or(u32::MAX), gid: request.gid().unwrap_or(u32::MAX) }
     }
 }
 
@@ -136,16 +137,14 @@ fn time(stamp: FileTime) -> SystemTime {
 
 /// Returns the time that the kernel has sent.
 pub(super) fn file_time(time: SystemTime) -> FileTime {
-    match time.duration_since(UNIX_EPOCH) {
-        Ok(since) => {
-            FileTime { secs: i64::try_from(since.as_secs()).unwrap_or(i64::MAX), nanos: since.subsec_nanos() }
-        }
-        // For times before the epoch, fuser 0.18 subtracts seconds *and* nanoseconds, but the kernel counts
-        // nanoseconds forward.
-        Err(before) => {
-            let before = before.duration();
-            FileTime { secs: 0_i64.saturating_sub_unsigned(before.as_secs()), nanos: before.subsec_nanos() }
-        }
+    let nanos = match time.duration_since(UNIX_EPOCH) {
+        Ok(since) => since.as_nanos().cast_signed(),
+        Err(before) => -before.duration().as_nanos().cast_signed(),
+    };
+    // The kernel counts the nanoseconds forward, also before the epoch.
+    FileTime {
+        secs: i64::try_from(nanos.div_euclid(1_000_000_000)).unwrap_or(i64::MAX),
+        nanos: u32::try_from(nanos.rem_euclid(1_000_000_000)).unwrap_or_default(),
     }
 }
 
@@ -167,10 +166,9 @@ mod tests {
     #[test]
     fn times_before_the_epoch() {
         let stamp_of = |secs, nanos| FileTime { secs, nanos };
-        // The value that fuser makes of the kernel's time (-2 s, 800 ms).
-        let garbled = UNIX_EPOCH - Duration::new(2, 800_000_000);
-        assert_eq!(file_time(garbled), stamp_of(-2, 800_000_000));
-        assert_eq!(time(stamp_of(-2, 800_000_000)), UNIX_EPOCH - Duration::new(1, 200_000_000));
+        let before = UNIX_EPOCH - Duration::new(1, 200_000_000);
+        assert_eq!(file_time(before), stamp_of(-2, 800_000_000));
+        assert_eq!(time(stamp_of(-2, 800_000_000)), before);
         assert_eq!(file_time(UNIX_EPOCH + Duration::new(5, 7)), stamp_of(5, 7));
         for odd in [i64::MIN, i64::MAX] {
             time(stamp_of(odd, 999_999_999));

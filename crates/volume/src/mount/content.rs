@@ -76,10 +76,10 @@ impl<S: MountBackend> MountedVolume<S> {
         ino: Ino,
         offset: u64,
         len: u64,
-        mode: i32,
+        mode: fuser::FallocateFlags,
         by: Caller,
     ) -> Result<(), Errno> {
-        let flags = FallocateFlags::from_bits_retain(mode.cast_unsigned());
+        let flags = FallocateFlags::from_bits_retain(mode.bits().cast_unsigned());
         let growth = if flags.contains(FallocateFlags::KEEP_SIZE) { Growth::Keeps } else { Growth::Grows };
         let rest = flags.difference(FallocateFlags::KEEP_SIZE);
         let clears = match (rest, growth) {

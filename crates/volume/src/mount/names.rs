@@ -1,7 +1,6 @@
 //! Creating, renaming and removing names, and opening and closing files.
 
-use fuser::{RenameFlags, Request};
-use rustix::fs::FileType;
+use fuser::{Mode, Owner, RenameFlags};
 use rustix::io::Errno;
 
 use crate::{FileKind, Ino, Inode, InodeKind, MountBackend, Op, RenameMode};
@@ -13,13 +12,13 @@ impl<S: MountBackend> MountedVolume<S> {
     /// Creates a file for the calling user.
     pub(super) fn make(
         &self,
-        request: &Request,
+        owner: Owner,
         parent: Ino,
         name: &[u8],
         kind: FileKind<'_>,
-        mode: u32,
+        mode: Mode,
     ) -> Result<Ino, Errno> {
-        let (uid, mut gid, mut mode) = (request.uid(), request.gid(), mode & 0o7777);
+        let (uid, mut gid, mut mode) = (owner.uid, owner.gid, u32::from(mode.bits()));
         self.backend.change(|tree| {
             let directory = tree.get(parent).ok_or(Errno::NOENT)?;
             // In a directory with the set-group bit, new files get the directory's group. New directories
@@ -33,25 +32,6 @@ impl<S: MountBackend> MountedVolume<S> {
             let ino = tree.next();
             Ok((Op::Make { parent, name: name.into(), ino, kind, mode, uid, gid, at: now() }, ino))
         })
-    }
-
-    pub(super) fn make_node(
-        &self,
-        request: &Request,
-        parent: Ino,
-        name: &[u8],
-        mode: u32,
-        rdev: u32,
-    ) -> Result<Ino, Errno> {
-        let kind = match FileType::from_raw_mode(mode) {
-            FileType::RegularFile => FileKind::File,
-            FileType::Fifo => FileKind::Fifo,
-            FileType::Socket => FileKind::Socket,
-            FileType::CharacterDevice => FileKind::CharDevice(rdev.into()),
-            FileType::BlockDevice => FileKind::BlockDevice(rdev.into()),
-            _ => return Err(Errno::INVAL),
-        };
-        self.make(request, parent, name, kind, mode)
     }
 
     pub(super) fn link_name(&self, ino: Ino, parent: Ino, name: &[u8]) -> Result<Ino, Errno> {

@@ -50,7 +50,7 @@ impl<S: MountBackend> ReadPool<S> {
         let read = ReadRequest { ino, offset, len, reply };
         if self
             .inline_reads
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1))
+            .try_update(Ordering::AcqRel, Ordering::Acquire, |left| left.checked_sub(1))
             .is_ok()
         {
             answer(&*self.backend, read);

@@ -4,14 +4,13 @@ use std::ffi::OsStr;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::SystemTime;
 
 use fuser::{
-    BsdFileFlags, CopyFileRangeFlags, FileHandle, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
-    IoctlFlags, KernelConfig, LockOwner, OpenFlags, PollEvents, PollFlags, PollNotifier, RenameFlags,
-    ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry,
-    ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite, ReplyXattr, Request, TimeOrNow,
-    WriteFlags,
+    CopyFileRangeFlags, FallocateFlags, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo,
+    InitFlags, IoctlFlags, KernelConfig, LockOwner, Mode, OpenFlags, Owner, PollEvents, PollNotifier,
+    RenameFlags, ReplyAttr, ReplyCopyFileRange, ReplyCreate, ReplyData, ReplyDirectory, ReplyDirectoryPlus,
+    ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs, ReplyWrite,
+    ReplyXattr, Request, SecurityContext, SetAttr, Whence, WriteFlags, XattrFlags,
 };
 use rustix::fs::OFlags;
 use rustix::io::Errno;
@@ -45,7 +44,6 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
             ));
         }
         for wished in [
-            InitFlags::FUSE_ASYNC_DIO,
             InitFlags::FUSE_PARALLEL_DIROPS,
             InitFlags::FUSE_DO_READDIRPLUS,
             InitFlags::FUSE_READDIRPLUS_AUTO,
@@ -85,28 +83,19 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         &self,
         request: &Request,
         number: INodeNo,
-        mode: Option<u32>,
-        uid: Option<u32>,
-        gid: Option<u32>,
-        size: Option<u64>,
-        atime: Option<TimeOrNow>,
-        mtime: Option<TimeOrNow>,
-        ctime: Option<SystemTime>,
+        new: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         let change = AttributeChange {
-            mode: mode.map(|mode| mode & 0o7777),
-            uid,
-            gid,
-            size,
-            atime: atime.map(file_time_or_now),
-            mtime: mtime.map(file_time_or_now),
-            ctime: ctime.map_or_else(now, file_time),
+            mode: new.mode.map(|mode| mode.bits().into()),
+            uid: new.uid,
+            gid: new.gid,
+            size: new.size,
+            atime: new.atime.map(file_time_or_now),
+            mtime: new.mtime.map(file_time_or_now),
+            ctime: new.ctime.map_or_else(now, file_time),
         };
         match self.set_attributes(ino(number), change, request.into()) {
             Ok(()) => self.attributes(ino(number), reply),
@@ -129,19 +118,40 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
 
     fn mknod(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
+        kind: FileType,
+        mode: Mode,
+        _: Mode,
         rdev: u32,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
-        self.entry(self.make_node(request, ino(parent), name.as_bytes(), mode, rdev), reply);
+        let kind = match kind {
+            FileType::RegularFile => FileKind::File,
+            FileType::NamedPipe => FileKind::Fifo,
+            FileType::Socket => FileKind::Socket,
+            FileType::CharDevice => FileKind::CharDevice(rdev.into()),
+            FileType::BlockDevice => FileKind::BlockDevice(rdev.into()),
+            FileType::Directory | FileType::Symlink => return reply.error(fuser::Errno::EINVAL),
+        };
+        self.entry(self.make(owner, ino(parent), name.as_bytes(), kind, mode), reply);
     }
 
-    fn mkdir(&self, request: &Request, parent: INodeNo, name: &OsStr, mode: u32, _: u32, reply: ReplyEntry) {
-        self.entry(self.make(request, ino(parent), name.as_bytes(), FileKind::Directory, mode), reply);
+    fn mkdir(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        mode: Mode,
+        _: Mode,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
+        self.entry(self.make(owner, ino(parent), name.as_bytes(), FileKind::Directory, mode), reply);
     }
 
     fn unlink(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -152,10 +162,22 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         empty(self.remove_directory(ino(parent), name.as_bytes()), reply);
     }
 
-    fn symlink(&self, request: &Request, parent: INodeNo, name: &OsStr, target: &Path, reply: ReplyEntry) {
+    fn symlink(
+        &self,
+        _: &Request,
+        parent: INodeNo,
+        name: &OsStr,
+        target: &Path,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
+        reply: ReplyEntry,
+    ) {
         let target = self.symlinks.to_stored(target.as_os_str().as_bytes());
         let kind = FileKind::Symlink(target);
-        self.entry(self.make(request, ino(parent), name.as_bytes(), kind, 0o777), reply);
+        self.entry(
+            self.make(owner, ino(parent), name.as_bytes(), kind, Mode::from_bits_retain(0o777)),
+            reply,
+        );
     }
 
     fn rename(
@@ -166,6 +188,7 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         to: INodeNo,
         new: &OsStr,
         flags: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         empty(self.rename_name((ino(parent), name.as_bytes()), (ino(to), new.as_bytes()), flags), reply);
@@ -175,7 +198,7 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         self.entry(self.link_name(ino(number), ino(parent), name.as_bytes()), reply);
     }
 
-    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         // The kernel's cached data stays valid while the file is closed, because nobody else changes the
         // file.
         match self.open_file(ino(number)) {
@@ -186,15 +209,18 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
 
     fn create(
         &self,
-        request: &Request,
+        _: &Request,
         parent: INodeNo,
         name: &OsStr,
-        mode: u32,
-        _: u32,
-        _: i32,
+        mode: Mode,
+        _: Mode,
+        _: OpenFlags,
+        _: bool,
+        owner: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
-        let made = self.make(request, ino(parent), name.as_bytes(), FileKind::File, mode).and_then(|ino| {
+        let made = self.make(owner, ino(parent), name.as_bytes(), FileKind::File, mode).and_then(|ino| {
             self.open_file(ino)?;
             self.backend.with_tree(|tree| tree.get(ino).map(|inode| attr(ino, inode))).ok_or(Errno::NOENT)
         });
@@ -310,7 +336,7 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
             // Name and attributes have one common cache time (TTL).
             let (attr, ttl) = (self.attr(entry.ino, entry.inode), attribute_ttl(entry.inode));
             let name = OsStr::from_bytes(entry.name);
-            reply.add(INodeNo(entry.ino.0), entry.next, name, &ttl, &attr, Generation(0))
+            reply.add(entry.next, name, &ttl, &attr, Generation(0))
         });
         match read {
             Ok(()) => reply.ok(),
@@ -341,8 +367,9 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         number: INodeNo,
         name: &OsStr,
         value: &[u8],
-        flags: i32,
+        flags: XattrFlags,
         _: u32,
+        _: bool,
         reply: ReplyEmpty,
     ) {
         empty(self.set_attribute(ino(number), name.as_bytes(), value, flags), reply);
@@ -367,7 +394,7 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         _: FileHandle,
         offset: u64,
         length: u64,
-        mode: i32,
+        mode: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         empty(self.allocate(ino(number), offset, length, mode, request.into()), reply);
@@ -394,15 +421,14 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         _: &Request,
         _: INodeNo,
         _: FileHandle,
-        _: PollNotifier,
         _: PollEvents,
-        _: PollFlags,
+        _: Option<PollNotifier>,
         reply: ReplyPoll,
     ) {
         reply.error(fuser::Errno::ENOSYS);
     }
 
-    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: i64, _: i32, reply: ReplyLseek) {
+    fn lseek(&self, _: &Request, _: INodeNo, _: FileHandle, _: u64, _: Whence, reply: ReplyLseek) {
         reply.error(fuser::Errno::ENOSYS);
     }
 
@@ -417,7 +443,7 @@ impl<S: MountBackend> Filesystem for MountedVolume<S> {
         _: u64,
         _: u64,
         _: CopyFileRangeFlags,
-        reply: ReplyWrite,
+        reply: ReplyCopyFileRange,
     ) {
         reply.error(fuser::Errno::ENOSYS);
     }

@@ -1,6 +1,6 @@
 //! Extended attributes.
 
-use rustix::fs::XattrFlags;
+use fuser::XattrFlags;
 use rustix::io::Errno;
 
 use crate::{Ino, MountBackend, Op};
@@ -13,15 +13,20 @@ use super::mounted::MountedVolume;
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
 impl<S: MountBackend> MountedVolume<S> {
-    pub(super) fn set_attribute(&self, ino: Ino, name: &[u8], value: &[u8], flags: i32) -> Result<(), Errno> {
+    pub(super) fn set_attribute(
+        &self,
+        ino: Ino,
+        name: &[u8],
+        value: &[u8],
+        flags: XattrFlags,
+    ) -> Result<(), Errno> {
         check_name(name)?;
-        let flags = XattrFlags::from_bits_retain(flags.cast_unsigned());
         self.backend.change(|tree| {
             let there = tree.get(ino).ok_or(Errno::NOENT)?.xattrs.contains_key(name);
-            if there && flags.contains(XattrFlags::CREATE) {
+            if there && flags.contains(XattrFlags::XATTR_CREATE) {
                 return Err(Errno::EXIST);
             }
-            if !there && flags.contains(XattrFlags::REPLACE) {
+            if !there && flags.contains(XattrFlags::XATTR_REPLACE) {
                 return Err(Errno::NODATA);
             }
             Ok((Op::SetXattr { ino, name: name.into(), value: value.into(), at: now() }, ()))

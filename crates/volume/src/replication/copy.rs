@@ -288,12 +288,12 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
             return Err(VolumeError::Invalid("an answer to another request"));
         };
         let mut differ = Vec::new();
-        for (number, hash) in (first..size.div_ceil(BLOCK as u64)).zip(hashes.chunks_exact(16)) {
+        for (number, hash) in (first..size.div_ceil(BLOCK as u64)).zip(hashes.as_chunks::<16>().0) {
             // The old copy may be damaged in any way: only the hash says that a block is right.
             let same = old.is_some_and(|old| {
                 block.fill(0);
                 old.read(CopyFile::Object(ino), number * BLOCK as u64, &mut block).is_ok()
-                    && xxh3_128(&block).to_le_bytes() == hash
+                    && xxh3_128(&block).to_le_bytes() == *hash
             });
             if same {
                 // A block of zeros is not written, and stays a hole.
@@ -312,7 +312,7 @@ async fn copy_file<S: AsyncRead + AsyncWrite + Unpin + Send>(
             if blocks.len() != some.len() * BLOCK {
                 return Err(VolumeError::Invalid("a wrong number of blocks"));
             }
-            for (number, block) in some.iter().zip(blocks.chunks_exact(BLOCK)) {
+            for (number, block) in some.iter().zip(blocks.as_chunks::<BLOCK>().0) {
                 if block.iter().any(|b| *b != 0) {
                     write_block(new, ino, *number, size, block)?;
                 }

@@ -86,8 +86,8 @@ pub(super) async fn write<T: Serialize + Sync>(
     to: &mut (impl AsyncWrite + Unpin),
     frame: &T,
 ) -> io::Result<()> {
-    let bytes = postcard::to_extend(frame, vec![0; 4]).map_err(io::Error::other)?;
-    let mut bytes: Vec<u8> = bytes;
+    let mut bytes = vec![0; 4];
+    postcard::to_extend(frame, &mut bytes).map_err(io::Error::other)?;
     let length = u32::try_from(bytes.len() - 4).map_err(io::Error::other)?;
     for (to, from) in bytes.iter_mut().zip(length.to_le_bytes()) {
         *to = from;

@@ -33,7 +33,7 @@ impl Merges {
     /// Reads the file, and makes it durable. `opened_at` is the end of the log that may have been applied.
     pub(crate) fn open(storage: &dyn Storage, opened_at: u64) -> io::Result<Self> {
         let bytes = read_file(storage, CopyFile::Merges)?.unwrap_or_default();
-        let mut records = bytes.chunks_exact(RECORD as usize).map(parse);
+        let mut records = bytes.as_chunks::<{ RECORD as usize }>().0.iter().map(|record| parse(record));
         let first = records.next().flatten();
         if first.is_none() {
             storage.write(CopyFile::Merges, 0, &record([opened_at, 0, 0]))?;

@@ -129,7 +129,7 @@ impl Checksums {
     fn read_sums(&self, ino: Ino, sectors: &Range<u64>) -> io::Result<Vec<u32>> {
         let mut bytes = vec![0; to_index(place(sectors.end) - place(sectors.start))];
         self.storage.read(CopyFile::Sums(ino), place(sectors.start), &mut bytes)?;
-        Ok(bytes.chunks_exact(4).map(|sum| sum.try_into().map_or(0, u32::from_le_bytes)).collect())
+        Ok(bytes.as_chunks().0.iter().copied().map(u32::from_le_bytes).collect())
     }
 
     /// Makes the next read of a range come from the disk.

@@ -360,12 +360,12 @@ proptest! {
                     prop_assert!(tree.next() >= before.next());
                 }
             }
-            let sent = postcard::to_stdvec(&op).unwrap();
+            let sent = postcard::to_vec(&op).unwrap();
             prop_assert_eq!(copy.apply(&postcard::from_bytes(&sent).unwrap()), result);
         }
-        let snapshot = postcard::to_stdvec(&tree).unwrap();
+        let snapshot = postcard::to_vec(&tree).unwrap();
         prop_assert_eq!(&postcard::from_bytes::<Tree>(&snapshot).unwrap(), &tree);
-        prop_assert_eq!(&postcard::to_stdvec(&copy).unwrap(), &snapshot);
+        prop_assert_eq!(&postcard::to_vec(&copy).unwrap(), &snapshot);
         // A truncated or damaged snapshot gives an error or another tree, but never a panic.
         prop_assert!(postcard::from_bytes::<Tree>(&snapshot[..snapshot.len() - 1]).is_err());
         let mut garbled = snapshot;

@@ -93,7 +93,7 @@ async fn write() -> Sample {
     volume.flush().unwrap();
     while steps.apply().unwrap() {}
     let digests = [(); 2].map(|()| told.try_recv().unwrap().own);
-    sample.insert("digests".into(), postcard::to_stdvec(&digests).unwrap());
+    sample.insert("digests".into(), postcard::to_vec(&digests).unwrap());
     steps.write_checkpoint(&steps.begin_checkpoint().unwrap()).unwrap();
     let mut snapshot = volume.snapshot(Position { epoch: Epoch(2), offset: 0 }, 4096).unwrap().unwrap();
     while let Some(chunk) = snapshot.next_chunk().unwrap() {

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use trine_platform::{Blocking, Disk, DiskError};
 
 /// The size of a disk sector, in bytes. Each sector that was not synced survives a power loss or is lost as a
@@ -245,32 +245,33 @@ fn place(offset: u64) -> io::Result<usize> {
 }
 
 impl redb::StorageBackend for LogFile {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, redb::BackendError> {
         Ok(lock_pages(&self.0).content.len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let from = place(offset)?;
         let pages = lock_pages(&self.0);
-        let found = pages.content.get(from..from + out.len()).ok_or(io::ErrorKind::UnexpectedEof)?;
+        let found =
+            pages.content.get(from..from + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
         let mut pages = lock_pages(&self.0);
         let len = place(len)?;
         if pages.full && len > pages.content.len() {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         pages.content.resize(len, 0);
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), redb::BackendError> {
         let mut pages = lock_pages(&self.0);
         if pages.full {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         let PagedFile { content, durable, unsynced, .. } = &mut *pages;
         durable.resize(content.len(), 0);
@@ -283,16 +284,16 @@ impl redb::StorageBackend for LogFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let from = place(offset)?;
         let mut pages = lock_pages(&self.0);
         if pages.full {
-            return Err(io::ErrorKind::StorageFull.into());
+            return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
         pages
             .content
             .get_mut(from..from + data.len())
-            .ok_or(io::ErrorKind::UnexpectedEof)?
+            .ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?
             .copy_from_slice(data);
         pages.unsynced.push((from, data.len()));
         Ok(())

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use rand::Rng;
+use rand::RngExt;
 
 use crate::cluster::plan::InjectedBug;
 use crate::cluster::receiver::{Receiver, ReceiverLink, ReceiverStream};

@@ -1,7 +1,7 @@
 //! The commits of a primary. They are written to the log in groups and flushed, and then wait until a standby
 //! has acknowledged them.
 
-use rand::Rng;
+use rand::RngExt;
 use trine_protocol::SyncSetting;
 
 use super::super::database::Database;

@@ -1,6 +1,6 @@
 //! The receiver of a standby, which its agent controls.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::plan::InjectedBug;
 use super::super::semisync_receiver::{SemiSyncLink, StandbyReport};

@@ -1,7 +1,7 @@
 //! Standbys, where received and applied transactions differ. Also the start of a database, above all after it
 //! was a primary and was lost: perhaps nobody acknowledged the end of its log.
 
-use rand::Rng;
+use rand::RngExt;
 use trine_engine_core::EpochHistory;
 use trine_protocol::Epoch;
 
@@ -67,7 +67,7 @@ impl World {
             if product == Product::MariaDb && db.semi.tail.is_none() && !uncut && cut < db.log.len() {
                 let tail = db.log.split_off(cut);
                 told = format!(", and {} of its records are set aside", tail.len());
-                db.semi.tail = Some(tail).filter(|_| bug != Some(InjectedBug::DropsTail));
+                db.semi.tail = (bug != Some(InjectedBug::DropsTail)).then_some(tail);
                 db.flushed = db.flushed.min(cut);
             }
             db.replayed = db.log.len();

@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::super::plan::InjectedBug;
 use super::super::product::Product;

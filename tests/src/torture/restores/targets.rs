@@ -1,8 +1,8 @@
 //! Chooses the times and the positions that are restored.
 
 use anyhow::{Context as _, Result};
-use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand::rngs::ChaCha8Rng;
+use rand::{Rng as _, SeedableRng as _};
 
 use super::Restores;
 use super::stored_log::StoredLog;

@@ -166,7 +166,7 @@ impl Snapshot {
                 request.set_local(name, value);
             }
             for statement in group {
-                let row = Some(statement.description.clone()).filter(|_| !statement.is_invalid());
+                let row = (!statement.is_invalid()).then(|| statement.description.clone());
                 let step = statement.prepare(request);
                 checks.push(Check { step, row, otherwise: Unmovable::Statement });
             }

@@ -217,7 +217,7 @@ pub(crate) fn ends_transaction(kind: u8, body: &[u8], is_single: bool) -> bool {
 /// a server and a transaction's number. The cluster writes in domain 0.
 pub(crate) fn last_in_gtid_list(body: &[u8]) -> Option<u64> {
     let count = u32::from_le_bytes(*body.first_chunk()?) & 0x0fff_ffff;
-    let entries = body.get(4..)?.chunks_exact(16).take(count as usize);
+    let entries = body.get(4..)?.as_chunks::<16>().0.iter().take(count as usize);
     let numbers = entries.filter(|entry| entry.starts_with(&[0; 4])).filter_map(|entry| {
         let number = entry.get(8..)?.first_chunk()?;
         Some(u64::from_le_bytes(*number))

@@ -23,7 +23,7 @@ impl World {
         let in_place = self.is(Mutant::PrimaryRestartedInPlace);
         let node = &mut self.nodes[i];
         let view = node.seen.saturating_sub(back).max(node.joined.unwrap_or(0));
-        let promise = Some(node.promise).filter(|_| node.joined.is_some());
+        let promise = node.joined.is_some().then_some(node.promise);
         let leading_epoch = match &node.db {
             Db::Primary(p) if in_place => Some(p.epoch),
             _ => None,

@@ -9,7 +9,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{Instant, sleep};
 use trine_store::{Bucket, BucketError, ObjectInfo};
 
@@ -101,7 +101,7 @@ impl Connection {
         serve: impl FnOnce(u64) -> Result<T, BucketError>,
     ) -> Result<T, BucketError> {
         self.storage.requests.fetch_add(1, Relaxed);
-        let is_alive = self.requests_left.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
+        let is_alive = self.requests_left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok();
         if !is_alive {
             return Err(BucketError::Failed("killed".into()));
         }

@@ -83,7 +83,10 @@ async fn run(variables: &[(&str, &str)], answer: Answer, client: impl Future<Out
     for (name, text) in [(".aws/credentials", KEYS), (".aws/config", CONFIG), ("own.pem", &own.pem())] {
         std::fs::write(home.path().join(name), text).unwrap();
     }
-    let tls = rustls::ServerConfig::builder().with_no_client_auth();
+    let tls = rustls::ServerConfig::builder_with_provider(trine_platform::tls_provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth();
     let tls = tls.with_single_cert(vec![own.der().clone()], key.serialize_der().try_into().unwrap());
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
