@@ -65,8 +65,8 @@ impl LibpqHost {
         if let Some(count) = all.get_keepalives_retries() {
             config.keepalives_retries(count);
         }
-        // The driver has read milliseconds as seconds. libpq sets this option only with keepalives.
-        let unanswered = all.get_tcp_user_timeout().filter(|_| all.get_keepalives()).map(|read| *read / 1000);
+        // libpq sets this option only with keepalives.
+        let unanswered = all.get_tcp_user_timeout().filter(|_| all.get_keepalives()).copied();
         if let Some(time) = unanswered {
             config.tcp_user_timeout(time);
         }

@@ -157,7 +157,10 @@ impl Visit<'_> for Sources {
     }
 
     fn visit_arm(&mut self, arm: &syn::Arm) {
-        self.add_names("reads", &arm.pat);
+        match &arm.pat {
+            syn::Pat::Guard(guarded) => self.add_names("reads", &guarded.pat),
+            pattern => self.add_names("reads", pattern),
+        }
         if let Expr::Lit(word) = &*arm.body {
             self.add_names("writes", &word.lit);
         }

@@ -3,7 +3,6 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use bollard::Docker;
 use bollard::auth::DockerCredentials;
 use serde::Deserialize;
 use tokio::io::AsyncWriteExt;
@@ -64,19 +63,6 @@ pub(super) async fn credentials(
             Ok(all)
         }
     }
-}
-
-/// The daemon reads credentials as base64url, but bollard writes plain base64.
-pub(super) fn with_url_safe_login(docker: Docker) -> Docker {
-    docker.with_request_modifier(|mut request| {
-        if let Some(login) = request.headers_mut().get_mut("x-registry-auth") {
-            let text = String::from_utf8_lossy(login.as_bytes()).replace('+', "-").replace('/', "_");
-            if let Ok(url_safe) = text.parse() {
-                *login = url_safe;
-            }
-        }
-        request
-    })
 }
 
 async fn run_helper(program: &str, server: &str) -> Result<HelperResponse, String> {

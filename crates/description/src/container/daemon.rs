@@ -22,7 +22,7 @@ use trine_engine_core::common::files::sync_dir;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::guard::container::{ContainerProcesses, GuardedContainer, new_gate};
 
-use super::credentials::{credentials, with_url_safe_login};
+use super::credentials::credentials;
 use super::{GATE_LABEL, labels};
 use crate::container_holder::{HolderSpec, add_hint, connect, error_message};
 use crate::container_spec::ContainerSpec;
@@ -181,7 +181,7 @@ impl Containers {
             Some(registry) => Some(credentials(registry, &image).await?),
             None => None,
         };
-        let docker = with_url_safe_login(open(socket, PULL_TIMEOUT).await?);
+        let docker = open(socket, PULL_TIMEOUT).await?;
         // Without a tag the daemon would pull all tags.
         let last = image.rsplit('/').next().unwrap_or(&image);
         let full = if last.contains([':', '@']) { image.clone() } else { format!("{image}:latest") };
