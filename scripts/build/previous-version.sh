@@ -18,13 +18,14 @@ align_dependencies() {
     sed -i '/^\[profile\./,$d' "$1/Cargo.toml"
     awk '/^\[/ { keep = /^\[profile\.dev/ } keep && !/^trine/' Cargo.toml >>"$1/Cargo.toml"
     # An empty program that is built with the release, and depends on all that our tests depend on.
-    # But each release keeps the exact version of openraft that it names.
+    # But not on those with exact versions: cargo would refuse ours beside those of the release.
     mkdir -p "$1/crates/features/src"
     echo 'fn main() {}' >"$1/crates/features/src/main.rs"
     cargo tree --workspace --edges normal,dev --depth 1 --prefix none --no-dedupe --format '{p}|{f}' |
         sort -u | awk -F '|' '
             BEGIN { print "[package]\nname = \"features\"\nedition = \"2024\"" }
-            NF && !/^(trine|openraft)/ {
+            BEGIN { print "[lints.cargo]\nunused_dependencies = \"allow\"" }
+            NF && !/^(trine|openraft|bollard)/ {
                 split($1, package, /[ +]/)
                 gsub(/[^,]+/, "\"&\"", $2)
                 printf "[dependencies.d%d]\npackage = \"%s\"\n", NR, package[1]
@@ -33,12 +34,13 @@ align_dependencies() {
             }' >"$1/crates/features/Cargo.toml"
 }
 
-# Copies the compiled dependencies to $1. In a shared folder, cargo would take a release's crates for ours.
+# Leaves only dependencies in $1, and adds ours. Cargo would take another release's crates for this one's.
 copy_dependencies() {
-    local ours=${CARGO_TARGET_DIR:-target}/debug
-    [ -d "$ours/build" ] || return 0
-    mkdir -p "$1/build"
-    find "$ours/build" -mindepth 1 -maxdepth 1 ! -name 'trine*' -exec cp -a --reflink=auto -t "$1/build" {} +
+    local ours=${CARGO_TARGET_DIR:-target}/debug/build
+    mkdir -p "$1"
+    rm -rf "$1"/trine*
+    [ ! -d "$ours" ] ||
+        find "$ours" -mindepth 1 -maxdepth 1 ! -name 'trine*' -exec cp -au --reflink=auto -t "$1" {} +
 }
 
 build() (
@@ -47,20 +49,22 @@ build() (
         exit 1
     fi
     mkdir -p "$cache/$1"
-    sources=$(mktemp -d)
-    trap 'rm -rf "$sources"' EXIT
+    sources=$work/$1
+    mkdir "$sources"
     git archive "$1" | tar -x -C "$sources"
     cp rust-toolchain.toml "$sources"
     align_dependencies "$sources"
-    copy_dependencies "$sources/target/debug"
+    copy_dependencies "$work/target/debug/build"
     (cd "$sources" && CARGO_INCREMENTAL=0 cargo build --workspace --bin trine --bin features \
-        --target-dir target --config profile.dev.debug=false --config profile.dev.opt-level=0)
-    install -m 755 "$sources/target/debug/trine" "$cache/$1/trine.new"
+        --target-dir ../target --config profile.dev.debug=false --config profile.dev.opt-level=0)
+    install -m 755 "$work/target/debug/trine" "$cache/$1/trine.new"
     mv "$cache/$1/trine.new" "$cache/$1/trine"
 )
 
 if [[ ${1:?usage: previous-version.sh RELEASE | --build | --build-latest} = --build* ]]; then
     [ "$1" = --build ] || releases=("${releases[-1]}")
+    work=$(mktemp -d)
+    trap 'rm -rf "$work"' EXIT
     for release in "${releases[@]}"; do
         if [ ! -x "$cache/$release/trine" ]; then build "$release"; fi
     done
