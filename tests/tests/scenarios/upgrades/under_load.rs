@@ -411,7 +411,9 @@ fn a_tablespace_is_linked_on_all_nodes() {
         cluster.wait_healthy()?;
         let ended = cluster.trine(&["upgrade", "--major", "18", "--yes"])?;
         let said = String::from_utf8([ended.stderr, ended.stdout].concat())?;
-        ensure!(said.contains("is complete") && said.contains("words in icu"), "{said}");
+        ensure!(said.contains("is complete"), "{said}");
+        // The database is younger than the last periodic survey of collations.
+        wait_event(cluster, &["indexes on text in icu: 1 of 1 rebuilt"], WITHIN)?;
         for node in cluster.wait_healthy()?.standbys() {
             wait_event(cluster, &[&format!("{node} has linked its tables")], WITHIN)?;
         }
