@@ -1,7 +1,7 @@
 # shellcheck shell=bash disable=SC2153,SC2154
 # Runs after api.sh, before each installation and upgrade. It does what a template can't, because it depends
 # on what exists already. It deletes no Secret.
-[[ $(trine node create-secrets --help) = *--password-file* ]] ||
+printf '%s\n' "$OLDEST_TRINE" "$(trine --version | cut -d ' ' -f 2)" | sort --check=quiet --version-sort ||
     refuse "the image is older than the chart: build one of the chart's version, and set image.tag"
 
 # Usage: value SECRET KEY

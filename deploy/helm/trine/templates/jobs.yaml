@@ -93,6 +93,7 @@ spec:
 {{- $_ := set $metadata "labels" (omit $metadata.labels "app.kubernetes.io/instance" "app.kubernetes.io/name") }}
 {{- $env := dict "CLUSTER_SECRET" (include "trine.clusterSecret" .) "APP_SECRET" (include "trine.appSecret" .)
       "METADATA" (toJson $metadata) "SIZE" .Values.storage.size
+      "OLDEST_TRINE" (regexFind "^[0-9]+[.][0-9]+" .Chart.AppVersion)
       "GIVEN" (list (.Values.secrets).app (.Values.secrets).cluster | compact | join " ")
       "PORT" (include "trine.port" .) "SCHEME" (ternary "postgresql" "mysql" $isPostgres)
       "OPTIONS" (printf "%s%%2Fetc%%2F%s%%2Fca.pem" $options (include "trine.appSecret" .))
