@@ -52,8 +52,9 @@ impl Mysql {
     async fn set_position_to_log_end(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         let (applied, written) = log_ends(session).await?;
         if applied.number < written.number {
-            let set = format!("set global gtid_slave_pos = {}", literal(&written.text));
-            session.run("continue from the end of its own log", &set).await?;
+            // MariaDB refuses a position that lacks one of the log's domains.
+            let set = "set global gtid_slave_pos = @@global.gtid_binlog_pos";
+            session.run("continue from the end of its own log", set).await?;
         }
         Ok(())
     }
