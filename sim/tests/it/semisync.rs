@@ -176,26 +176,29 @@ mod slow {
         assert_both_notice(InjectedBug::WaitsForReaders, &steps);
     }
 
-    /// Both standbys lag, and then the primary is lost.
+    /// The only standby with the last commits lags, and then the primary loses its disk. With another copy of
+    /// them, the agents would mend the mistake.
     #[test]
     #[ignore = "make test-all runs it"]
     fn a_promotion_that_throws_the_received_log_away_is_noticed() {
         let steps = [
             step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
-            step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
-            step(2500, 3000, Fault::PowerOff(TargetNode::Node(0))),
+            step(500, 2000, Fault::ReplicationCut(TargetNode::Node(2))),
+            step(2500, 3000, Fault::Wiped(TargetNode::Node(0))),
         ];
         assert_both_notice(InjectedBug::DropsReceived, &steps);
     }
 
-    /// Both standbys lag, and then all nodes lose their power.
+    /// Both standbys lag and lose their power, and the primary loses its disk.
     #[test]
     #[ignore = "make test-all runs it"]
     fn a_start_that_throws_the_received_log_away_is_noticed() {
         let steps = [
             step(500, 4000, Fault::SlowReplay(TargetNode::Node(1))),
             step(500, 4000, Fault::SlowReplay(TargetNode::Node(2))),
-            step(2500, 200, Fault::AllOff(TargetNode::Node(0), 6000)),
+            step(2500, 6000, Fault::Wiped(TargetNode::Node(0))),
+            step(2500, 200, Fault::PowerOff(TargetNode::Node(1))),
+            step(2500, 200, Fault::PowerOff(TargetNode::Node(2))),
         ];
         assert_both_notice(InjectedBug::ForgetsReceived, &steps);
     }

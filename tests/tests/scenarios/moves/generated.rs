@@ -98,7 +98,12 @@ fn a_postgresql_15_moves_into_18() -> Result<()> {
         let source = postgres_source(cluster, "mover");
         ensure!(format!("{:?}", cluster.follow(&options, &[&source])).contains("alter role mover bypassrls"));
         root("alter role mover bypassrls")?;
-        value(cluster, &admin.replace("5432/app", "5432/postgres"), super::SHOW_RULES)?;
+        // The values of the role hide those of the server.
+        let show_settings = "grant select on pg_file_settings to mover; \
+            grant execute on function pg_show_all_file_settings to mover";
+        for grants in [super::SHOW_RULES, show_settings] {
+            value(cluster, &admin.replace("5432/app", "5432/postgres"), grants)?;
+        }
         let churn = "do $$ begin for i in 1..20 loop update items set n = n + 1 where id in (1, 2, (select \
             9 + (random() * 4000)::int)); insert into keyless values (-1); commit; perform pg_sleep(0.03); \
             end loop; end $$";

@@ -24,7 +24,7 @@ async fn a_dropped_database_comes_back(cluster: Cluster) {
     primary.engine.inspect().await;
     primary.root().await.run("drop database trine").await;
     assert_eq!(primary.engine.inspect().await.unwell, None);
-    wait_until("the tables are there", || async { primary.root().await.value(TABLES).await == "2" }).await;
+    wait_until("the tables are there", || async { primary.root().await.value(TABLES).await == "4" }).await;
     wait_until("the epoch is there", || async { primary.root().await.value(EPOCHS).await == "2" }).await;
     wait_until_equal(&standby, &primary).await;
     assert_eq!(standby.root().await.value(EPOCHS).await, "2");
@@ -43,7 +43,7 @@ async fn a_failover_without_the_table(cluster: Cluster) {
     assert_eq!(second.root().await.value(EPOCHS).await, "2,3");
     first.engine.start().await.unwrap();
     first.follow(&second).await;
-    wait_until("the tables are there", || async { first.root().await.value(TABLES).await == "2" }).await;
+    wait_until("the tables are there", || async { first.root().await.value(TABLES).await == "4" }).await;
     wait_until("both epochs are there", || async { first.root().await.value(EPOCHS).await == "2,3" }).await;
 }
 
