@@ -149,7 +149,7 @@ async fn a_load_is_no_difference(cluster: Cluster) {
             // The writers are not faster than the standbys on a slow machine, because a comparison waits for
             // the standbys.
             let mut pace = tokio::time::interval(Duration::from_millis(100));
-            for i in 0_u64.. {
+            for i in 0..u64::MAX {
                 pace.tick().await;
                 // Some rows alternate between two values, so that an earlier value can come back.
                 let at = 1 + (i * 7 + writer) % 900;
