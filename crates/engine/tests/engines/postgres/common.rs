@@ -37,6 +37,11 @@ pub(crate) struct Node {
 
 /// The folder with the programs of the newest PostgreSQL version, as the engine selects it.
 pub(crate) fn bin_dir() -> PathBuf {
+    // A round gives each test its own version, in the PATH.
+    let path = std::env::var("PATH").unwrap();
+    if let Some(given) = path.split(':').find(|bin| bin.contains("/trine-postgresql-")) {
+        return given.into();
+    }
     let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap().flatten();
     let numbered =
         versions.filter_map(|e| Some((e.file_name().to_str()?.parse::<u32>().ok()?, e.path().join("bin"))));
@@ -52,7 +57,8 @@ async fn first_copy() -> PathBuf {
     let built = std::fs::metadata(&program).unwrap().modified().unwrap();
     let built = built.duration_since(std::time::UNIX_EPOCH).unwrap().as_nanos();
     let name = program.file_stem().unwrap().to_str().unwrap().split('-').next().unwrap().to_owned();
-    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("first-copy-{name}"));
+    let programs = bin_dir().to_str().unwrap().replace(['/', '.'], "-");
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("first-copy-{name}{programs}"));
     let data = folder.join(built.to_string());
     // Tests that begin at the same time wait for the one that makes the copy.
     let lock = std::fs::File::create(folder.with_extension("lock")).unwrap();
