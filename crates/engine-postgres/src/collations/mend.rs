@@ -31,14 +31,15 @@ const END_SESSIONS: &str = "select pg_terminate_backend(pid) from pg_stat_activi
 impl State {
     /// The record of this run's orders, in which all doubts are marked. It is written before any index
     /// changes, so a successor with the former order knows that it has to check them, too.
-    fn next_record(&self, databases: &[String]) -> Record {
+    fn next_record(&self, databases: &[String], major: u32) -> Record {
         let has_doubts = self.record.is_foreign || !self.closed().is_empty();
-        let mut next = Record::default();
+        let mut next = Record { folds_by_libc: major < 18, ..Record::default() };
         for name in databases {
             let doubtful: Vec<_> = self.doubtful(name).map(|used| used.name.clone()).collect();
             let is_unknown = !self.used.contains_key(name);
             if is_unknown {
                 next.orders.clone_from(&self.record.orders);
+                next.folds_by_libc |= self.record.folds_by_libc;
             }
             if !doubtful.is_empty() || is_unknown && (has_doubts || self.record.unchecked.contains_key(name))
             {
@@ -58,8 +59,8 @@ impl Postgres {
         databases: &[String],
     ) -> Result<(), EngineError> {
         let (mut record, before, is_other) = {
-            let state = run.state();
-            (state.next_record(databases), state.record.clone(), state.other_order().is_some())
+            let (major, state) = (self.binaries()?.major, run.state());
+            (state.next_record(databases, major), state.record.clone(), state.other_order().is_some())
         };
         let write = async |record: &Record| {
             session.run(ACTION, &format!("{SESSION}; {}", record.statement())).await?;
@@ -138,5 +139,24 @@ impl Postgres {
             ));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn version_18_checks_the_text_search_of_a_database_that_17_has_never_surveyed() {
+        let (name, order) = ("for text search".to_owned(), "the default".to_owned());
+        let search = Collation { oid: 1, name, order, is_current: Some(true), refresh: None };
+        for (before, is_closed) in [(17, true), (18, false)] {
+            let mut state = State::default();
+            state.record = state.next_record(&[], before);
+            // The first survey of version 18 fails to log in.
+            state.record = state.next_record(&["icu".to_owned()], 18);
+            state.used.insert("icu".to_owned(), vec![search.clone()]);
+            assert_eq!(state.closed() == ["icu"], is_closed, "from {before}");
+        }
     }
 }

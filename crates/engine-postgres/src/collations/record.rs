@@ -41,6 +41,8 @@ pub(super) struct Record {
     pub(super) unchecked: BTreeMap<String, Vec<String>>,
     /// Whether the data comes from another server, so that nothing is known about other collations.
     pub(super) is_foreign: bool,
+    /// Whether text search has folded case by the C library, also in databases that no survey has seen yet.
+    pub(super) folds_by_libc: bool,
 }
 
 impl Record {
@@ -63,7 +65,7 @@ impl Record {
         self.unchecked.get(database).is_some_and(|of| of.is_empty() || of.contains(&used.name))
             || match self.orders.get(&used.name) {
                 Some(order) => *order != used.order,
-                None if used.oid == TEXT_SEARCH => false,
+                None if used.oid == TEXT_SEARCH => self.folds_by_libc && used.order != "libc",
                 None => self.is_foreign || !(has_recorded || used.is_current == Some(true)),
             }
     }
