@@ -237,6 +237,9 @@ fn rows_of_another_gtid_domain_reach_the_other_site() {
                 ],
             )?;
             wait_rows(first, "3")?;
+            // The former primary follows from the end of a binlog that has both domains.
+            second.trine_ok(&["switchover"])?;
+            second.wait_healthy()?;
             switch(second, first)?;
             checks::nothing_lost(first, &[report])
         },
