@@ -137,5 +137,12 @@ async fn a_wrong_checksum_marks_the_source_of_a_clone() {
     file.write_all_at(b"!", 5000).unwrap();
     let stopped = ReplicationStopped::of(&*n2.engine).await;
     n2.engine.rebuild_from(&n1.upstream(), stopped, None, &progress()).await.unwrap_err();
+    // PostgreSQL's statistics leave out a file's only failure in a base backup. Its error tells the agent.
+    wait_until("a comparison is due", || async {
+        n1.inspect().await;
+        n1.engine.is_verification_due().await
+    })
+    .await;
+    compare(&n1.engine, Verification::default()).await;
     wait_for_damage(&n1, "wrong checksum").await;
 }
