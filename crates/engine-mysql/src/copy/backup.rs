@@ -18,7 +18,7 @@ use trine_protocol::NodeName;
 
 use super::CopyOffer;
 use super::backup_filter::{Filter, MAX_HEADER, excluded_folders};
-use crate::dialect::mariadb::last_in_list;
+use crate::dialect::mariadb::{first_of_each_domain, last_in_list};
 use crate::lifecycle::recovery_check::stored_position;
 use crate::log_end::LogEnd;
 use crate::paths::own;
@@ -120,16 +120,16 @@ impl Mysql {
         progress.send_replace(Progress { phase: "preparing".into(), done: 0, total: None });
         self.prepare_backup(fresh).await?;
         let reaches = POSITION_FILES.iter().find_map(|name| safe_fs::read_to_string(&fresh.join(name)).ok());
-        let place = reaches.as_deref().map(parse_position).ok_or_else(|| EngineError::Tool {
+        let gtids = reaches.as_deref().map(gtids_in).ok_or_else(|| EngineError::Tool {
             tool: "mariadb-backup",
             output: format!(
                 "does not say how far the copy reaches: there is no {}",
                 POSITION_FILES.join(", nor a ")
             ),
         })?;
-        // 0: nothing was ever committed.
-        if place.number > 0 {
-            self.account.write(&fresh.join(own::COPIED_TO), format!("{}\n", place.text).as_bytes())?;
+        // Empty: nothing was ever committed. The primary would send a missing domain again.
+        if !gtids.is_empty() {
+            self.account.write(&fresh.join(own::COPIED_TO), format!("{gtids}\n").as_bytes())?;
         }
         Ok(())
     }
@@ -253,11 +253,15 @@ fn remove_isl_files(folder: &Path) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Returns how far a backup reaches. The text has a file name, an offset and GTIDs, separated by tabs. GTIDs
-/// of several domains are on several lines.
+/// The GTIDs that a backup has reached. The text has a file name, an offset and GTIDs, separated by tabs.
+/// GTIDs of several domains are on several lines.
+fn gtids_in(text: &str) -> String {
+    first_of_each_domain(text.trim().splitn(3, '\t').nth(2).unwrap_or_default())
+}
+
+/// Returns how far a backup reaches in the cluster's domain.
 pub(crate) fn parse_position(text: &str) -> LogEnd {
-    let identifiers = text.trim().splitn(3, '\t').nth(2).unwrap_or_default();
-    last_in_list(identifiers.trim()).unwrap_or_default()
+    last_in_list(&gtids_in(text)).unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use trine_engine_core::common::safe_fs;
 use trine_engine_core::history::EpochHistory;
 use trine_platform::if_found;
 
-use crate::dialect::mariadb::{last_in_list, log_ends};
+use crate::dialect::mariadb::{first_of_each_domain, last_in_list, log_ends};
 use crate::paths::own;
 use crate::session::{MysqlSession, REPLICATION, literal};
 use crate::state::Mysql;
@@ -52,9 +52,11 @@ impl Mysql {
     async fn set_position_to_log_end(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         let (applied, written) = log_ends(session).await?;
         if applied.number < written.number {
-            // MariaDB refuses a position that lacks one of the log's domains.
-            let set = "set global gtid_slave_pos = @@global.gtid_binlog_pos";
-            session.run("continue from the end of its own log", set).await?;
+            const ACTION: &str = "continue from the end of its own log";
+            // The primary would send a missing domain again from its beginning. A clone's binlog lacks some.
+            let both = "select concat(@@global.gtid_binlog_pos, ',', @@global.gtid_slave_pos)";
+            let position = first_of_each_domain(&session.value::<String>(ACTION, both).await?);
+            session.run(ACTION, &format!("set global gtid_slave_pos = {}", literal(&position))).await?;
         }
         Ok(())
     }

@@ -3,6 +3,7 @@
 pub(crate) mod cancelled_waits;
 pub(crate) mod closed_standbys;
 mod flow_control;
+pub(crate) mod gtid_domains;
 mod logical_consumers;
 mod logical_slots;
 mod memory_tables;

@@ -1,16 +1,14 @@
 //! Two sites lose their store, their region or their nodes. `sim/tests/it/sites.rs` has the races.
 
-use std::fs::{self, Permissions};
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
-use std::process::Command;
+use std::fs;
 
 use anyhow::{Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
-use trine_tests::namespace::run;
 use trine_tests::store::{StoreOutage, TestStore, verify_deep, wait_restorable};
 use trine_tests::{Cluster, Options, checks, wait_until};
+
+use crate::replication::gtid_domains::with_gtid_domains;
 
 use super::switching::{ALL, SOON, first_site, switch, with_two_sites, with_two_sites_of, writer};
 
@@ -183,67 +181,42 @@ fn reads_strongly_after_force(lost: &[&str], option: &str) {
     });
 }
 
-/// Puts MariaDB's programs into `folder`. Like one that an earlier release has started, this server lets a
-/// session choose its GTID domain.
-fn allow_gtid_domains(folder: &Path) -> Result<()> {
-    for name in ["mariadbd", "mariadb", "mariadb-install-db", "mariadb-binlog", "mariadb-backup", "mbstream"]
-    {
-        let real = run(Command::new("sh").args(["-c", "PATH=$PATH:/usr/sbin command -v $0", name]))?;
-        let more = if name == "mariadbd" { "--maximum-gtid-domain-id=7" } else { "" };
-        fs::write(folder.join(name), format!("#!/bin/sh\nexec {} \"$@\" {more}\n", real.trim()))?;
-        fs::set_permissions(folder.join(name), Permissions::from_mode(0o755))?;
-    }
-    Ok(fs::set_permissions(folder, Permissions::from_mode(0o755))?)
-}
-
 #[test]
 fn rows_of_another_gtid_domain_reach_the_other_site() {
-    let programs = tempfile::tempdir_in("/var/tmp").unwrap();
-    allow_gtid_domains(programs.path()).unwrap();
-    let bin_dir = format!("engine.bin_dir={}", programs.path().display());
-    with_two_sites_of(
-        &Options::network().with(TestDatabase::Mariadb).set(&bin_dir),
-        |first, second, here, _| {
-            let report = here.stop()?;
-            let run = |site: &Cluster, all: &[&str]| {
-                let session = NodeSession::of(site, &site.primary()?)?;
-                all.iter().try_for_each(|statement| session.rows(statement).map(drop))
-            };
-            let wait_rows = |site: &Cluster, count: &str| {
-                ALL.iter().try_for_each(|node| {
-                    wait_until("the rows", SOON * 2, || {
-                        Ok(NodeSession::of(site, node)?.value("select count(*) from app.d")? == count)
-                    })
+    let (_programs, options) = with_gtid_domains().unwrap();
+    with_two_sites_of(&options, |first, second, here, _| {
+        let report = here.stop()?;
+        let run = |site: &Cluster, all: &[&str]| {
+            let session = NodeSession::of(site, &site.primary()?)?;
+            all.iter().try_for_each(|statement| session.rows(statement).map(drop))
+        };
+        let wait_rows = |site: &Cluster, count: &str| {
+            ALL.iter().try_for_each(|node| {
+                wait_until("the rows", SOON * 2, || {
+                    Ok(NodeSession::of(site, node)?.value("select count(*) from app.d")? == count)
                 })
-            };
-            run(
-                first,
-                &[
-                    "create table app.d (i int primary key)",
-                    "set gtid_domain_id = 7",
-                    "insert app.d values (1)",
-                ],
-            )?;
-            refused(first, &["demote", "--wait", "60s"], "gtid_domain_id")?;
-            wait_rows(second, "1")?;
-            switch(first, second)?;
-            run(
-                second,
-                &[
-                    "set gtid_domain_id = 7",
-                    "insert app.d values (2)",
-                    "set gtid_domain_id = 0",
-                    "insert app.d values (3)",
-                ],
-            )?;
-            wait_rows(first, "3")?;
-            // The former primary follows from the end of a binlog that has both domains.
-            second.trine_ok(&["switchover"])?;
-            second.wait_healthy()?;
-            switch(second, first)?;
-            checks::nothing_lost(first, &[report])
-        },
-    );
+            })
+        };
+        run(
+            first,
+            &["create table app.d (i int primary key)", "set gtid_domain_id = 7", "insert app.d values (1)"],
+        )?;
+        refused(first, &["demote", "--wait", "60s"], "gtid_domain_id")?;
+        wait_rows(second, "1")?;
+        switch(first, second)?;
+        run(
+            second,
+            &[
+                "set gtid_domain_id = 7",
+                "insert app.d values (2)",
+                "set gtid_domain_id = 0",
+                "insert app.d values (3)",
+            ],
+        )?;
+        wait_rows(first, "3")?;
+        switch(second, first)?;
+        checks::nothing_lost(first, &[report])
+    });
 }
 
 #[test]

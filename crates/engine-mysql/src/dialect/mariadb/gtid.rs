@@ -5,6 +5,7 @@
 //! next numbers automatically. So the number is the position. If an epoch uses up its numbers, it goes on
 //! with those of the next epoch. Then `promote` refuses that next epoch.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -64,6 +65,13 @@ pub(super) fn parse_list(list: &str) -> Result<Vec<Gtid>, String> {
 /// Says which text is not a GTID.
 pub(crate) fn last_in_list(list: &str) -> Result<LogEnd, String> {
     Ok(parse_list(list)?.into_iter().max_by_key(|g| g.number).map(LogEnd::from).unwrap_or_default())
+}
+
+/// Keeps the first GTID of each domain in a list.
+pub(crate) fn first_of_each_domain(list: &str) -> String {
+    let mut domains = BTreeSet::new();
+    let gtids = list.split(',').map(str::trim).filter(|gtid| !gtid.is_empty());
+    gtids.filter(|gtid| domains.insert(gtid.split('-').next())).collect::<Vec<_>>().join(",")
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 
 use trine_protocol::Epoch;
 
-pub(crate) use self::gtid::{Gtid, last_in_list};
+pub(crate) use self::gtid::{Gtid, first_of_each_domain, last_in_list};
 pub(super) use self::settings::SETTING_RULES;
 use trine_engine_core::{EngineError, NewestKnown};
 
