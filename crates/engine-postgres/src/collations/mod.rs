@@ -70,6 +70,13 @@ impl Postgres {
         Ok(())
     }
 
+    /// Makes sure that there is a record. The next major version can't find out what it lacks.
+    pub(crate) async fn record_collations(&self) -> Result<(), EngineError> {
+        let run = self.collations()?;
+        let _turn = run.task.lock().await;
+        self.survey_and_mend(&run).await
+    }
+
     async fn survey_and_mend(&self, run: &Collations) -> Result<(), EngineError> {
         // This session ends with the run, so nothing is recorded in a later one.
         let (began, session) = (self.clock.now(), self.new_session().await?);

@@ -62,6 +62,7 @@ impl Postgres {
         if !obstacles.is_empty() {
             return Err(EngineError::Config(obstacles.join("; ")));
         }
+        self.record_collations().await?;
         self.check_room().await.map(|()| new.major)
     }
 }
