@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use trine_clone::CloneFolder;
 use trine_config::{Config, EngineKind, Secrets};
 use trine_platform::Clock;
 use trine_volume::VolumeSettings;
@@ -107,8 +108,12 @@ fn open(
             let missing = || EngineError::Config("no [database] and no preset is set".to_owned());
             // Check programs, the user and paths before anything else.
             let spec = database_spec(config, secrets)?.ok_or_else(missing)?;
-            let settings =
-                config.volume.as_ref().map(|v| VolumeSettings { grade: v.grade, retain: v.journal_bytes });
+            let is_lazy = CloneFolder::of_node(&config.dir).exists();
+            let settings = config.volume.as_ref().map(|v| VolumeSettings {
+                grade: v.grade,
+                retain: v.journal_bytes,
+                is_lazy,
+            });
             let volume = VolumeConfig {
                 me: config.node.clone(),
                 dir: dir.to_owned(),

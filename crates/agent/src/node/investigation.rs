@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -23,6 +24,8 @@ pub(crate) struct Investigation {
     group_problems: Mutex<BTreeMap<NodeName, String>>,
     /// Set while this node is a clone that can't fetch missing data: a text for people.
     pub(crate) clone_problem: watch::Sender<Option<String>>,
+    /// Set while this node is a clone that lacks data.
+    pub(crate) is_hydrating: AtomicBool,
     /// Held while this node makes checks: they run one after the other, however many nodes ask for them.
     pub(crate) one_at_a_time: tokio::sync::Mutex<()>,
 }

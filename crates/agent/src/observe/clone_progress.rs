@@ -2,6 +2,7 @@
 //! writes its progress to a file.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use trine_clone::CloneFolder;
@@ -19,6 +20,7 @@ pub(crate) async fn run_clone_monitor(node: Arc<Node>, folder: CloneFolder) {
         let folder = folder.clone();
         let progress =
             Blocking::Threads.run(move || (!folder.is_hydrated()).then(|| folder.progress())).await;
+        node.investigation.is_hydrating.store(progress.is_some(), Ordering::Relaxed);
         let problem = match &progress {
             None => None,
             Some(Ok(progress)) => progress.problem.clone(),

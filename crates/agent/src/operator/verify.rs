@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -166,6 +167,8 @@ pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
         }
         let is_time = match &config.volume {
             _ if call.is_some() => true,
+            // A comparison would fetch all data, whatever the rate of the hydration.
+            _ if node.investigation.is_hydrating.load(Ordering::Relaxed) => false,
             Some(volume) => engine.is_verification_due_every(volume.verify_every).await,
             None => is_due(node, engine, &mut schedule).await,
         };

@@ -33,7 +33,7 @@ impl Shared {
     /// Returns once all content has checksums, or the volume is closed.
     pub(crate) fn backfill_loop(&self, ready: &SyncSender<CheckpointData>) -> Result<(), VolumeError> {
         let mut unsaved = 0;
-        while self.lacks_sums() || unsaved > 0 {
+        while !self.settings.is_lazy && (self.lacks_sums() || unsaved > 0) {
             let done = self.backfill_step()?;
             unsaved += done;
             if (unsaved >= SAVE_INTERVAL || !self.lacks_sums())

@@ -19,7 +19,8 @@ pub(crate) const TUNING: Tuning = Tuning {
     read_size: 200,
     apply_delay: Duration::ZERO,
 };
-pub(crate) const SETTINGS: VolumeSettings = VolumeSettings { grade: Grade::Disk, retain: 4096 };
+pub(crate) const SETTINGS: VolumeSettings =
+    VolumeSettings { grade: Grade::Disk, retain: 4096, is_lazy: false };
 
 pub(crate) fn open(sim: &Sim) -> SteppedVolume {
     SteppedVolume::open(Arc::new(sim.clone()), SETTINGS, TUNING).unwrap()

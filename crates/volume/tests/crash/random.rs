@@ -26,7 +26,8 @@ const TUNING: Tuning = Tuning {
     read_size: 300,
     apply_delay: Duration::from_millis(1),
 };
-const SETTINGS: VolumeSettings = VolumeSettings { grade: trine_volume::Grade::Disk, retain: 40_000 };
+const SETTINGS: VolumeSettings =
+    VolumeSettings { grade: trine_volume::Grade::Disk, retain: 40_000, is_lazy: false };
 
 #[derive(Clone, Copy, Debug)]
 enum Event {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use rustix::fs::{XattrFlags, setxattr};
 use serde_json::Value;
 use trine_tests::cluster::{TestDatabase, mysql_folder};
 use trine_tests::machine_lock::lock_machine;
@@ -182,6 +183,12 @@ fn a_volume() -> Result<()> {
     let cold = parent.cluster.node(&parent.cluster.primary()?).data().join("cold");
     fs::write(&cold, vec![1; 8 << 20]).and_then(|()| fs::File::open(&cold)?.sync_all())?;
     parent.cluster.trine_ok(&["backup"])?;
+    let idle = parent.clone_with("idle", &[])?;
+    // As if the parent's last comparison were old. The agent looks at this every 30 s.
+    setxattr(idle.node("n1").data(), "trusted.trine.verified", b"0", XattrFlags::empty())?;
+    std::thread::sleep(Duration::from_secs(35));
+    ensure!(hydration(&idle)?["missing_bytes"].as_u64() > Some(4 << 20), "something has read the cold file");
+    idle.trine_ok(&["local", "down", "--wipe"])?;
     lives_on_its_own(&parent, "LRANGE ledger 0 -1", ["RPUSH ledger b", "RPUSH ledger c"])
 }
 
