@@ -16,7 +16,8 @@ async fn a_reset_log_is_reported_and_the_data_is_complete(cluster: Cluster) {
     let mut root = node.root().await;
     root.run("create table app.orders (id int primary key)").await;
     root.run("insert into app.orders values (1)").await;
-    root.run(if cluster.is_mysql() { "reset binary logs and gtids" } else { "reset master" }).await;
+    let is_renamed = cluster.is_mysql() && !root.value("select version()").await.starts_with("8.0.");
+    root.run(if is_renamed { "reset binary logs and gtids" } else { "reset master" }).await;
     root.run("insert into app.orders values (2)").await;
     node.kill_and_wait().await;
     node.engine.start().await.unwrap();
