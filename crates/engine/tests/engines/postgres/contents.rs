@@ -132,8 +132,10 @@ async fn an_error_of_a_client_only_says_where_to_look() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wrong_checksum_marks_the_source_of_a_clone() {
     let cluster = Cluster::new();
-    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    let (n1, n2, n3) = (cluster.primary("n1").await, cluster.node("n2"), cluster.node("n3"));
     let file = File::options().write(true).open(n1.dir.join("data").join(table_on(&n1).await)).unwrap();
+    n3.clone_of(&n1).await;
+    join(&n1, &[&n3]).await;
     file.write_all_at(b"!", 5000).unwrap();
     let stopped = ReplicationStopped::of(&*n2.engine).await;
     n2.engine.rebuild_from(&n1.upstream(), stopped, None, &progress()).await.unwrap_err();
