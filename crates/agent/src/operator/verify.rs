@@ -167,7 +167,7 @@ pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
         }
         let is_time = match &config.volume {
             _ if call.is_some() => true,
-            // A comparison would fetch all data, whatever the rate of the hydration.
+            // A volume would read all of its data, whatever the rate of the hydration.
             _ if node.investigation.is_hydrating.load(Ordering::Relaxed) => false,
             Some(volume) => engine.is_verification_due_every(volume.verify_every).await,
             None => is_due(node, engine, &mut schedule).await,
