@@ -131,11 +131,13 @@ def run_batch(part: Part, tier: str, tests: list[str], record: Record) -> None:
         code = subprocess.call(part.command, shell=True, env=variables)
         record.add(part, "", "failed" if code else "passed", "", f"{time.monotonic() - began:.2f}")
         return
-    table = TARGET / f"test-times-{tier}.tsv"
+    # A test that somebody runs beside the round must not empty this table.
+    table = Path(record.file.name).with_suffix(".batch").resolve()
+    variables |= {"TRINE_TEST_TIMES": str(table), "TRINE_TEST_ROUND": str(record.number)}
     table.unlink(missing_ok=True)
     chosen = " or ".join("package(={}) and test(={})".format(*test.split()) for test in tests)
     try:
-        subprocess.call([*TIER, tier, "-E", chosen], env=variables | {"TRINE_TEST_ROUND": str(record.number)})
+        subprocess.call([*TIER, tier, "-E", chosen], env=variables)
     finally:
         # The tests that have ended before Ctrl-C count, too.
         for line in table.read_text().splitlines()[1:] if table.exists() else []:

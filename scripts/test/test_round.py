@@ -13,12 +13,12 @@ TIER = r"""
 [ "$1" != --check ] || exit 0
 [ "$2" != --list ] || exec cat names
 [ ! -e cannot-install ] || exit 1
-echo header >target/test-times-round.tsv
+echo header >"$TRINE_TEST_TIMES"
 for name in $(grep -oP 'test\(=\K\w+' <<<"$3"); do
     echo "$name" >>ran
     echo "$TRINE_TEST_ROUND" >target/number
     case $name in hangs) continue ;; fails) result=failed ;; *) result=passed ;; esac
-    printf '1\t1\t0\tp\t%s\t%s\t\n' "$name" "$result" >>target/test-times-round.tsv
+    printf '1\t1\t0\tp\t%s\t%s\t\n' "$name" "$result" >>"$TRINE_TEST_TIMES"
 done
 """
 

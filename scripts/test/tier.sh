@@ -95,7 +95,7 @@ if [ "$tier" != soak ] && [ -z "${TRINE_TEST_DIR:-}" ] && [ "$(id -u)" -eq 0 ] &
     export TRINE_TEST_DIR=$memory
 fi
 
-export TRINE_TEST_TIMES=$target/test-times-$tier.tsv
+export TRINE_TEST_TIMES=${TRINE_TEST_TIMES:-$target/test-times-$tier.tsv}
 printf 'wall\tcpu\tset-up\tpackage\ttest\tresult\tversions\n' >"$TRINE_TEST_TIMES"
 host=$(rustc -vV | sed -n 's/^host: //p')
 say "Testing"
