@@ -87,6 +87,8 @@ impl BucketLocation {
         let mut builder = GoogleCloudStorageBuilder::from_env()
             .with_bucket_name(&self.bucket)
             .with_http_connector(HyperConnector::new(None, patience)?)
+            // Batches belong to the JSON API, and all other requests use the XML API.
+            .with_disable_bulk_delete(true)
             .with_retry(retry());
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_base_url(endpoint.trim_end_matches('/'));
