@@ -16,6 +16,8 @@ case ${1:-} in
     *) die "the tier is gate, round or soak" ;;
 esac
 shift
+known=$(grep '^[^#]' tests/lists/versions.txt | xargs)
+[[ " $known " = *" ${TRINE_TEST_VERSION:-postgresql} "* ]] || die "VERSION is one of: $known"
 # The databases' user must reach the tests' folders, and no test may find a real cluster.
 umask 022
 unset TRINE_API TRINE_CA TRINE_TOKEN
@@ -46,20 +48,17 @@ if [ "$tier" = gate ]; then
     filter=$(sed -En 's,^([^# ]+) (.*), or package(=\1) and test(/^\2/),p' tests/lists/gate.txt)
     options+=(-E "none()$filter")
 fi
-if [ "${1:-}" = --list ]; then
-    list "${@:2}"
-    exit
-fi
 choice=()
-for word in "$@"; do [ "$word" = --no-capture ] || choice+=("$word"); done
+for word in "$@"; do [[ $word = --no-capture || $word = --list ]] || choice+=("$word"); done
 chosen=$(list "${choice[@]}")
-[ -n "$chosen" ] || die "no test of the tier $tier has such a name"
+[ -n "$chosen" ] || die "no test of the tier $tier has such a name. For a step of a chain!, name its test"
+[ "${1:-}" != --list ] || { echo "$chosen" && exit; }
 has() { grep -qE "$1" <<<"$chosen"; }
 
 say "Installing other servers and versions"
 bash scripts/install.sh mysql postgresql-18 >/dev/null
 if [ "$tier" != gate ]; then
-    mapfile -t versions < <(grep '^[^#]' tests/lists/versions.txt | grep -oE '[a-z]+-[0-9.]+')
+    mapfile -t versions < <(grep -oE '[a-z]+-[0-9.]+' <<<"$known")
     bash scripts/install.sh ci deb machines "${versions[@]}" patroni cloud-init drivers \
         moto localbucket s3rver azurite >/dev/null
     # Each of these takes minutes.
