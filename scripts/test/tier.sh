@@ -99,10 +99,13 @@ printf 'wall\tcpu\tset-up\tpackage\ttest\tresult\tversions\n' >"$TRINE_TEST_TIME
 host=$(rustc -vV | sed -n 's/^host: //p')
 say "Testing"
 failed=0
+# Runs share the Docker daemon, so only the last one stops it.
+exec 8<scripts/hosts/docker.sh
+flock --shared 8
 # A killed PostgreSQL leaves a System V segment behind, and a machine has only 4096 of them.
 NEXTEST_TEST_THREADS=$at_once bash scripts/hosts/as-root.sh cargo nextest run "${options[@]}" \
-    --config "target.$host.runner=['unshare', '--ipc', '$target/debug/trine-timed']" "$@" || failed=1
-[ "$tier" = gate ] || bash scripts/hosts/docker.sh down || true
+    --config "target.$host.runner=['unshare', '--ipc', '$target/debug/trine-timed']" "$@" 8<&- || failed=1
+[ "$tier" = gate ] || ! flock --nonblock 8 || bash scripts/hosts/docker.sh down || true
 # The folders of failed scenarios stay until the next run.
 if [ -n "$memory" ] && [ "$failed" -eq 0 ] && [ -z "${TRINE_TEST_KEEP:-}" ]; then umount "$memory" || true; fi
 say "The most expensive tests, in seconds. All are in $TRINE_TEST_TIMES"
