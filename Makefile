@@ -107,7 +107,8 @@ bench:
 torture:
 	@bash scripts/test/torture.sh --seed "$(or $(SEED),1)" \
 		--engine "$(patsubst postgresql,postgres,$(firstword $(subst -, ,$(VERSION)) $(ENGINE)))" \
-		--faults "$(or $(FAULTS),100)" --restores "$(or $(RESTORES),50)" $(if $(RECORD),--record)
+		--faults "$(or $(FAULTS),100)" --restores "$(or $(RESTORES),50)" \
+		$(if $(RESTORES),--epoch-ends "$(RESTORES)") $(if $(RECORD),--record)
 
 model:
 	cargo run --profile demo -p trine-sim --bin trine-model -- $(if $(DEEP),--deep)
