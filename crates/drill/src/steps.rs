@@ -88,15 +88,7 @@ impl StepRunner<'_> {
 
     /// Does one step, if the cluster can take it.
     async fn step(&mut self, step: Step, action: Action<'_>) -> Result<(), DrillError> {
-        let before = self.cluster.status().await?;
-        let target = match &action {
-            Action::Request(Request::EndDatabase { node }) => Some(node.clone()),
-            Action::Request(_) => None,
-            Action::Fault(_) => Some(primary_of(&before)?),
-        };
-        if let Some(node) = &target {
-            check_allowed(&before, node)?;
-        }
+        let (before, target) = wait_allowed(self.cluster, &action).await?;
         let stage = RunningStage::begin(self.observer, DrillStage::Step(step.what.clone()));
         let done = self.measure(&step, &action, &before, target.as_ref()).await;
         stage.end(done.is_ok() && self.report.steps.last().is_some_and(DrillStepResult::is_good));
@@ -172,6 +164,27 @@ impl StepRunner<'_> {
             self.report.problems.push(format!("{stuck}. {CURE}"));
         }
         writing
+    }
+}
+
+/// Returns the status before a step, and the node that the step hits. Just after a repair, a late report can
+/// still show the cluster as degraded.
+async fn wait_allowed(
+    cluster: &dyn DrillCluster,
+    action: &Action<'_>,
+) -> Result<(Status, Option<NodeName>), DrillError> {
+    let began = Instant::now();
+    loop {
+        let status = cluster.status().await?;
+        let target = match action {
+            Action::Request(Request::EndDatabase { node }) => Some(node.clone()),
+            Action::Request(_) => None,
+            Action::Fault(_) => Some(primary_of(&status)?),
+        };
+        match target.as_ref().map_or(Ok(()), |node| check_allowed(&status, node)) {
+            Err(_) if began.elapsed() < VIEW_DELAY => sleep(POLL_INTERVAL).await,
+            allowed => return allowed.map(|()| (status, target)),
+        }
     }
 }
 
@@ -432,6 +445,29 @@ pub(crate) mod tests {
             let answer = send_request(&RefusingCluster(code, 1.into()), &request).await;
             assert_eq!(answer.is_ok(), is_repeated, "{code:?}");
         }
+    }
+
+    /// A cluster that is degraded in this number of answers.
+    struct DegradedCluster(AtomicI32);
+
+    #[async_trait]
+    impl DrillCluster for DegradedCluster {
+        async fn status(&self) -> Result<Status, ClientError> {
+            let is_degraded = self.0.fetch_sub(1, Ordering::Relaxed) > 0;
+            Ok(if is_degraded { Status { health: Health::Degraded, ..status() } } else { status() })
+        }
+
+        async fn request(&self, _: &Request) -> Result<Accepted, ClientError> {
+            Ok(Accepted::default())
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_step_waits_for_a_late_report_but_not_for_a_degraded_cluster() {
+        let action = Action::Fault(&NoFault);
+        assert!(wait_allowed(&DegradedCluster(5.into()), &action).await.is_ok());
+        let refused = wait_allowed(&DegradedCluster(i32::MAX.into()), &action).await;
+        assert!(matches!(refused, Err(DrillError::Refused(_))));
     }
 
     #[test]
