@@ -1,7 +1,7 @@
 //! Replication slots: those of users on a node that is no longer the primary, and those of members that were
 //! away for too long.
 
-use super::common::{Cluster, Node, members, processes_titled, signal, wait_until};
+use super::common::{Cluster, members, processes_titled, signal, wait_until};
 use rustix::process::Signal;
 use trine_engine::{Engine, FollowOutcome};
 
@@ -39,20 +39,17 @@ async fn a_former_primary_keeps_the_log_for_nobody() {
 async fn a_standby_whose_slot_has_lost_its_log_gets_a_new_copy() {
     let cluster = Cluster::new();
     let mut config = cluster.config("n1");
-    for (key, value) in [("wal_keep_size", "0"), ("max_slot_wal_keep_size", "16MB")] {
+    // The slots must outlast the WAL switches of two clones.
+    for (key, value) in [("wal_keep_size", "0"), ("max_slot_wal_keep_size", "128MB")] {
         config.parameters.insert(key.into(), value.into());
     }
     let (n1, n2, n3) = (cluster.primary_with(config).await, cluster.node("n2"), cluster.node("n3"));
     n1.sql("create table t (i int)").await.unwrap();
-    let rebuild = async |n: &Node| {
+    for n in [&n2, &n3] {
         n.clone_of(&n1).await;
-        // The clone's own checkpoint can invalidate so small a slot. The agent renews it for each follower.
-        n1.engine.set_members(&members()).await.unwrap();
         n.follow(&n1).await;
         n.catch_up(&n1).await;
-    };
-    rebuild(&n2).await;
-    rebuild(&n3).await;
+    }
     // n2 is sealed, so it has to begin to follow again. n3 never stops to follow, but its receiver is frozen.
     let _ = n2.engine.seal().await.unwrap();
     let receiver = processes_titled(&n3, "walreceiver")[0];
@@ -81,7 +78,9 @@ async fn a_standby_whose_slot_has_lost_its_log_gets_a_new_copy() {
             }
         })
         .await;
-        rebuild(n).await;
+        n.clone_of(&n1).await;
+        n.follow(&n1).await;
+        n.catch_up(&n1).await;
         let rows = "select count(*) from t";
         assert_eq!(n.sql(rows).await.unwrap(), n1.sql(rows).await.unwrap());
     }
