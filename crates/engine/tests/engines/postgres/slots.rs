@@ -78,6 +78,11 @@ async fn a_standby_whose_slot_has_lost_its_log_gets_a_new_copy() {
             }
         })
         .await;
+        // The receiver's reports can move its new slot back, so that the next checkpoint invalidates it. The
+        // agent replaces such a slot before each attempt to follow.
+        let _ = n.engine.seal().await.unwrap();
+        n1.sql("checkpoint").await.unwrap();
+        n1.engine.set_members(&members()).await.unwrap();
         n.clone_of(&n1).await;
         n.follow(&n1).await;
         n.catch_up(&n1).await;
