@@ -3,9 +3,8 @@
 use trine_engine_core::EngineError;
 use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
 
-use crate::contents::quoted;
 use crate::dialect::Dialect;
-use crate::session::{ADMIN, MysqlSession, column, literal};
+use crate::session::{ADMIN, MysqlSession, column, literal, quoted};
 use crate::state::Mysql;
 
 const ACTION: &str = "change its users and databases";

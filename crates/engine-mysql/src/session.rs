@@ -7,6 +7,7 @@ use mysql_async::prelude::{FromValue, Queryable};
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::time::{Instant, timeout};
 use trine_engine_core::EngineError;
+pub(super) use trine_engine_core::common::quoting::mysql::{literal, quoted};
 use trine_platform::{BootClock, Clock as _};
 
 use super::agent_sessions::{AgentSession, AgentSessions};
@@ -202,19 +203,4 @@ async fn until_answered<T>(action: &str, has_unread_answer: &mut bool, answer: i
 /// Returns a column of a row. `None`: the column is missing, is NULL, or is of another type.
 pub(super) fn column<T: FromValue>(row: &Row, index: impl mysql_async::prelude::ColumnIndex) -> Option<T> {
     row.get_opt(index)?.ok()
-}
-
-/// Returns a string as an SQL literal.
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_literal_stays_one() {
-        assert_eq!(literal(r"it's \ so"), r"'it''s \\ so'");
-    }
 }

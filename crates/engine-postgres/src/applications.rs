@@ -2,6 +2,7 @@
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::password_hash::scram;
+use trine_engine_core::common::quoting::postgres::quoted;
 use trine_protocol::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
 
 use crate::Postgres;
@@ -53,10 +54,6 @@ const WITHOUT_IDENTITY: &str = "select c.oid::regclass::text from pg_class c whe
     where \
     indrelid = c.oid and (indisreplident or indisprimary and indimmediate and relreplident = 'd')) \
     order by 1 limit 10";
-
-pub(crate) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
 
 impl Postgres {
     pub(crate) async fn applications(&self) -> Result<Applications, EngineError> {

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use tokio_postgres::SimpleQueryMessage;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
+use trine_engine_core::common::quoting::postgres::literal;
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::{CommitTimes, EngineError};
 use trine_protocol::Moment;
 
 use super::Postgres;
-use super::session::{PgSession, literal};
+use super::session::PgSession;
 
 /// How long a standby's flush is watched.
 const MAX_FLUSH_WAIT: Duration = Duration::from_secs(1);

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use trine_engine_core::common::quoting::postgres::conninfo_value;
 use trine_engine_core::{EngineError, SyncSetting, Upstream};
 
 pub(super) use self::file::settings_in;
@@ -370,8 +371,7 @@ pub(super) fn conninfo(name: &str, to: &Upstream, link: &Path, database: Option<
         ("options", "-c wal_sender_timeout=5s".into()),
     ];
     all.extend(database.map(|d| ("dbname", d.to_owned())));
-    let quoted = |v: String| format!("'{}'", v.replace('\\', "\\\\").replace('\'', "\\'"));
-    all.into_iter().map(|(k, v)| format!("{k}={}", quoted(v))).collect::<Vec<_>>().join(" ")
+    all.into_iter().map(|(k, v)| format!("{k}={}", conninfo_value(&v))).collect::<Vec<_>>().join(" ")
 }
 
 #[cfg(test)]

@@ -68,6 +68,7 @@ use standby_names::{StandbyNameSuffix, UnauthorizedReceivers};
 
 pub use binaries::{NEWEST_KNOWN, installed_server};
 pub use collations::{record_foreign_data, used_collations};
+pub use config::file::text_of as settings_text;
 pub use config::of_data::{DEFAULTS_FILE, LOCALE};
 pub use engine::PostgresEngine;
 pub use former_rules::{CHOOSE_RULES, former_rules};

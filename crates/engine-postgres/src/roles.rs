@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_engine_core::common::password_hash::scram;
+use trine_engine_core::common::quoting::postgres::{literal, quoted};
 use trine_engine_core::{EngineError, Finding};
 
 use super::Postgres;
-use super::session::{PgSession, literal};
+use super::session::PgSession;
 
 /// How often the roles of a primary are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -155,8 +156,8 @@ impl Postgres {
         let back = if agent != "trine" && wrong.iter().any(|w| w == "trine") {
             format!(
                 "create role trine_mender superuser;\nset session authorization trine_mender;\n\
-                 alter role \"{}\" rename to trine;\nreset session authorization;\ndrop role trine_mender;\n",
-                agent.replace('"', "\"\"")
+                 alter role {} rename to trine;\nreset session authorization;\ndrop role trine_mender;\n",
+                quoted(&agent)
             )
         } else {
             String::new()

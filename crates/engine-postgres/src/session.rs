@@ -121,8 +121,3 @@ fn config((role, password): (&str, &str), database: &str) -> Config {
     }
     config
 }
-
-/// A string as an SQL literal.
-pub(super) fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
-}

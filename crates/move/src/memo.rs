@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher as _};
 
 use serde::{Deserialize, Serialize};
+use trine_engine_core::common::quoting::{mysql, postgres};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::error::MoveResult;
-use crate::server::{Driver, NO_SUCH_TABLE, Session, mysql_literal, postgres_literal};
+use crate::server::{Driver, NO_SUCH_TABLE, Session};
 
 /// If another build computes other digests, things only look changed, and are copied or listed.
 pub(crate) fn digest(value: &impl Hash) -> u64 {
@@ -69,9 +70,9 @@ impl Memo {
         };
         let text: String = serde_json::to_string(self)?.encode_utf16().map(ascii).collect();
         let statement = match target.driver {
-            Driver::Postgres(_) => format!("comment on role trine_move is {}", postgres_literal(&text)),
+            Driver::Postgres(_) => format!("comment on role trine_move is {}", postgres::literal(&text)),
             Driver::MySql(_) => {
-                format!("replace into trine.source_memo values (1, {})", mysql_literal(&text))
+                format!("replace into trine.source_memo values (1, {})", mysql::hex_literal(&text))
             }
         };
         target.run(statement).await

@@ -23,6 +23,7 @@ pub mod measurement_runner;
 pub mod misspelling;
 pub mod parameters;
 pub mod password_hash;
+pub mod quoting;
 pub mod recent_messages;
 pub mod replace_copy;
 pub mod replay_monitor;

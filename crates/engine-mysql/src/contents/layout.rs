@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
 
-use crate::session::{MysqlSession, column, literal};
+use crate::session::{MysqlSession, column, literal, quoted};
 
 /// What the errors call the work of this folder.
 pub(super) const ACTION: &str = "read the data for the comparison";
@@ -60,10 +60,6 @@ pub(super) enum ColumnForm {
     Float,
     /// As a hash: a value may be larger than the agent's memory.
     Long,
-}
-
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// An index, as the database lists it.

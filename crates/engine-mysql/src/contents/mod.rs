@@ -34,14 +34,13 @@ use trine_platform::BoxStream;
 use xxhash_rust::xxh3::xxh3_64;
 
 use self::layout::ACTION;
-pub(crate) use self::layout::quoted;
 use self::objects::add;
 use self::part::{KeyValues, RowRange};
 use super::damage::Damage;
 use super::ddl_state::TableWords;
 use super::diagnose::SYSTEM_DATABASES;
 use super::dialect::Dialect;
-use super::session::{MysqlSession, USER, column, literal};
+use super::session::{MysqlSession, USER, column, literal, quoted};
 use super::state::Mysql;
 
 /// The time limit of a statement, in seconds. Statements that read a whole table take longest.

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::layout::{Column, ColumnForm, Key, KeyType, Layout, quoted};
+use super::layout::{Column, ColumnForm, Key, KeyType, Layout};
+use crate::session::quoted;
 
 /// The values of a key's columns. `None` is NULL.
 pub(super) type KeyValues = Vec<Option<Vec<u8>>>;

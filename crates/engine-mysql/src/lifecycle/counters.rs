@@ -9,11 +9,10 @@ use tokio::time::timeout;
 use trine_engine_core::EngineError;
 
 use super::events::{NO_SUCH_TABLE, select};
-use crate::contents::quoted;
 use crate::diagnose::SYSTEM_DATABASES;
 use crate::dialect::Dialect;
 use crate::log_end;
-use crate::session::{MysqlSession, literal};
+use crate::session::{MysqlSession, literal, quoted};
 use crate::state::{Counter, Mysql};
 
 const ACTION: &str = "keep the counters of AUTO_INCREMENT";

@@ -15,7 +15,7 @@ use trine_engine_core::EngineError;
 use trine_protocol::Epoch;
 
 use crate::epoch_table::{CREATE_COUNTER_TABLE, CREATE_EVENT_TABLE};
-use crate::session::{MysqlSession, literal};
+use crate::session::{MysqlSession, literal, quoted};
 use crate::settings::value_of;
 use crate::state::Mysql;
 
@@ -157,7 +157,6 @@ impl Mysql {
 /// Returns the statement that gives an event a state. It names the definer: otherwise the user who alters an
 /// event becomes its definer.
 fn alter(schema: &str, event: &str, definer: &str, state: &str) -> String {
-    let quoted = |name: &str| format!("`{}`", name.replace('`', "``"));
     let (user, host) = definer.rsplit_once('@').unwrap_or((definer, "%"));
     format!(
         "alter definer = {}@{} event {}.{} {state}",

@@ -10,10 +10,9 @@ use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
 
 use super::ACTION;
-use crate::contents::quoted;
 use crate::diagnose::SYSTEM_DATABASES;
 use crate::dialect::Dialect;
-use crate::session::{MysqlSession, column, literal};
+use crate::session::{MysqlSession, column, literal, quoted};
 use crate::state::Mysql;
 
 /// What a placeholder's comment begins with. This mark stays if the log changes the table's engine.

@@ -5,8 +5,7 @@ use trine_engine_core::EngineError;
 
 use super::ACTION;
 use super::placeholder::{Definition, Table};
-use crate::contents::quoted;
-use crate::session::{MysqlSession, column};
+use crate::session::{MysqlSession, column, quoted};
 
 /// A statement of this many bytes gets no further row.
 const STATEMENT_BYTES: usize = 256 << 10;

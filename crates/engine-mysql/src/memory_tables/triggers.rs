@@ -9,9 +9,8 @@ use trine_engine_core::common::safe_fs;
 
 use super::ACTION;
 use super::placeholder::Table;
-use crate::contents::quoted;
 use crate::paths::own;
-use crate::session::{MysqlSession, column, literal};
+use crate::session::{MysqlSession, column, literal, quoted};
 use crate::state::Mysql;
 
 /// The error codes for a trigger that exists, and for a database or table that the log has dropped since.

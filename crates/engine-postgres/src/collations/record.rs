@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
+use trine_engine_core::common::quoting::postgres::literal;
 
-use crate::session::{PgSession, literal};
+use crate::session::PgSession;
 
 const READ: &str = "select not pg_is_in_recovery(), (select substr(c, 18) from pg_db_role_setting, \
     unnest(setconfig) c where setdatabase = 0 and setrole = to_regrole('trine') \
@@ -56,8 +57,8 @@ impl Record {
     }
 
     pub(super) fn statement(&self) -> String {
-        let text = literal(&serde_json::to_string(self).unwrap_or_default()).replace('\\', r"\\");
-        format!("alter role trine set trine.collations = E{text}")
+        let text = literal(&serde_json::to_string(self).unwrap_or_default());
+        format!("alter role trine set trine.collations = {text}")
     }
 
     /// Whether the indexes with this collation may be in another order than this run sorts in.

@@ -55,7 +55,7 @@ fn parse_line(line: &str) -> Option<(String, String)> {
     let (mut chars, mut value) = (quoted.chars(), String::new());
     loop {
         match chars.next()? {
-            '\\' => value.push(chars.next()?),
+            '\\' => value.push(chars.next().map(|escaped| if escaped == 'n' { '\n' } else { escaped })?),
             '\'' if chars.next() != Some('\'') => return Some((key, value)),
             other => value.push(other),
         }
@@ -63,11 +63,13 @@ fn parse_line(line: &str) -> Option<(String, String)> {
 }
 
 pub(super) fn write_setting(text: &mut String, key: &str, value: &str) {
-    let _ = writeln!(text, "{key} = '{}'", value.replace('\\', "\\\\").replace('\'', "''"));
+    let _ =
+        writeln!(text, "{key} = '{}'", value.replace('\\', "\\\\").replace('\'', "''").replace('\n', "\\n"));
 }
 
 /// The text of a file with these settings.
-pub(crate) fn text_of(settings: &Settings) -> String {
+#[must_use]
+pub fn text_of(settings: &Settings) -> String {
     let mut text = String::new();
     settings.iter().for_each(|(key, value)| write_setting(&mut text, key, value));
     text
@@ -82,5 +84,7 @@ mod tests {
         let found = settings_in("#a = 1\n A=2 # two\nb 'it''s # \\\\'\t# c = 3\nd = ''\n");
         assert_eq!(found["b"], "it's # \\");
         assert_eq!(text_of(&found), "a = '2'\nb = 'it''s # \\\\'\nd = ''\n");
+        let two_lines = Settings::from([("a".to_owned(), "1\nb = 2 #".to_owned())]);
+        assert_eq!(settings_in(&text_of(&two_lines)), two_lines);
     }
 }

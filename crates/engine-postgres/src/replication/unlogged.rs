@@ -11,12 +11,13 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::Error;
+use trine_engine_core::common::quoting::postgres::literal;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, Finding};
 use trine_platform::FreeSpace;
 
 use crate::Postgres;
-use crate::session::{PgSession, literal};
+use crate::session::PgSession;
 
 /// Clients wait for both rewrites, so there is a limit for all tables with their indexes.
 const MAX_MIB: i64 = 64;

@@ -4,10 +4,11 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use trine_engine_core::common::quoting::postgres;
 
 use super::suspects::{Hashes, Key, LOOKS, Suspects};
 use crate::error::{MoveResult, answer};
-use crate::server::{Row, Server, Session, postgres_literal};
+use crate::server::{Row, Server, Session};
 
 /// How long a statement should take, and how many rows it reads.
 const CHUNK_TIME: Duration = Duration::from_millis(250);
@@ -131,7 +132,7 @@ impl Pair {
                 "set extra_float_digits = {}; set default_transaction_read_only = on; \
                  select set_config('search_path', {}, false)",
                 if source.version < 120_000 { 0 } else { 3 },
-                postgres_literal(&source.search_path().await?)
+                postgres::literal(&source.search_path().await?)
             );
             tokio::try_join!(source.run(&settings), copy.run(&settings))?;
         }

@@ -12,6 +12,7 @@ use mysql_async::{Conn, Error, OptsBuilder};
 use trine_config::EngineKind;
 use trine_endpoint::mysql_words;
 use trine_engine::mysql::Dialect;
+use trine_engine_core::common::quoting::mysql::quoted;
 
 use super::statements::{Statement, StatementReader};
 use crate::error::{MoveInError, MoveResult};
@@ -88,7 +89,7 @@ pub(super) async fn import(
     let locked = root.query_drop(format!("alter user {ACCOUNT} account lock")).await;
     locked.map_err(failed("can't lock the account that restores dumps"))?;
     let mut session = session.map_err(failed("can't log in to restore"))?;
-    let used = session.query_drop(format!("use `{}`", database.replace('`', "``"))).await;
+    let used = session.query_drop(format!("use {}", quoted(database))).await;
     used.map_err(failed("can't use the target database"))?;
     let done = restore(&mut session, from).await?;
     for line in &done.left_out {

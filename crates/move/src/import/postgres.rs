@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::thread;
 
+use trine_engine_core::common::quoting::postgres::conninfo_value;
+
 use crate::error::{MoveInError, MoveResult};
 
 /// The first bytes of dumps that are not SQL text: the custom format (`pg_dump -Fc`), and the tar format
@@ -32,7 +34,7 @@ impl ClientPrograms {
             "trine",
             "-d",
             // A bare name with `=` would be read as a connection string.
-            &format!("dbname='{}'", database.replace('\\', "\\\\").replace('\'', "\\'")),
+            &format!("dbname={}", conninfo_value(database)),
         ]);
         command.env("PGPASSWORD", &self.password).env_remove("PGOPTIONS");
         if let Some(role) = role {

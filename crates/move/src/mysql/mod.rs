@@ -17,9 +17,11 @@ mod snapshot;
 mod statement;
 mod transfer;
 
+use trine_engine_core::common::quoting::mysql::{hex_literal as literal, quoted};
+
 pub(crate) use self::binlog::Binlog;
 pub(crate) use self::catalog::catalogs;
-use crate::server::{NO_SUCH_TABLE, Session, mysql_literal as literal};
+use crate::server::{NO_SUCH_TABLE, Session};
 
 /// The databases that each server has for itself.
 const OWN_DATABASES: [&str; 5] = ["mysql", "sys", "trine", "information_schema", "performance_schema"];
@@ -36,10 +38,6 @@ fn is_listed(words: &str, name: &str) -> bool {
         (_, Some(start)) => name.starts_with(start),
         _ => word == name,
     })
-}
-
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 impl Session {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::time::timeout;
-use trine_engine::postgres::{DEFAULTS_FILE, LOCALE};
+use trine_engine::postgres::{DEFAULTS_FILE, LOCALE, settings_text};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::{safe_fs, tool};
@@ -115,9 +115,7 @@ pub(super) async fn copy(work: &Move, node: &Node, source: &mut Session) -> Move
     let limits = "select name, setting from pg_settings where name in ('max_replication_slots', \
         'max_active_replication_origins') and setting::int > case when name ~ 'slots' then 16 else 10 end";
     settings.extend(source.rows(limits).await?.iter().map(|row| (row.text(0), row.text(1))));
-    let defaults: String =
-        settings.iter().map(|(name, value)| format!("{name} = '{}'\n", value.replace('\'', "''"))).collect();
-    node.account.write(&fresh.join(DEFAULTS_FILE), defaults.as_bytes())?;
+    node.account.write(&fresh.join(DEFAULTS_FILE), settings_text(&settings).as_bytes())?;
     // The cluster's log must not get into the source's archive.
     let altered = fresh.join("postgresql.auto.conf");
     if let Ok(text) = safe_fs::read(&altered) {

@@ -18,13 +18,14 @@ mod witness;
 use std::path::{Path, PathBuf};
 
 use trine_engine::postgres::move_checks::DATABASES;
+use trine_engine_core::common::quoting::postgres::{literal, quoted};
 
 pub(crate) use self::catalog::catalogs;
 pub(crate) use self::publication::protect;
 pub(crate) use self::streaming::Streaming;
 pub(crate) use self::subscriptions::Subscriptions;
 use crate::error::MoveResult;
-use crate::server::{Server, Session, postgres_literal as literal};
+use crate::server::{Server, Session};
 
 /// Begins a query. It names the users' schemas, the members of extensions, and the users' relations.
 const OF_USERS: &str = "with ns as (select oid from pg_namespace where nspname !~ \
@@ -48,10 +49,6 @@ pub(crate) fn programs(bin_dir: Option<&Path>, data: &Path) -> MoveResult<(u32, 
     let (version, server) = trine_engine::postgres::installed_server(bin_dir, data)?;
     let major = version.chars().map_while(|digit| digit.to_digit(10)).fold(0, |sum, digit| sum * 10 + digit);
     Ok((major, server.with_file_name("")))
-}
-
-fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
 }
 
 fn array(texts: &[String]) -> String {

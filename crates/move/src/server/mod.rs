@@ -2,7 +2,6 @@
 
 mod mysql;
 mod postgres;
-mod quoting;
 mod session;
 
 use std::net::IpAddr;
@@ -15,9 +14,9 @@ use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 use trine_config::{Config, EngineKind};
 use trine_engine::mysql::Dialect;
+use trine_engine_core::common::quoting::mysql::hex_literal;
 
 pub(crate) use self::postgres::Parameters;
-pub(crate) use self::quoting::{mysql_literal, postgres_literal};
 pub(crate) use self::session::{Driver, Row, Session};
 use crate::error::{Cause, MoveInError, MoveResult};
 
@@ -284,7 +283,7 @@ impl Server {
                 ),
             ),
             Some(_) => {
-                let name = mysql_literal(&format!(r"(?i)(?<!\w)(\Q{}\E)(?!\w)", tables.join(r"\E|\Q")));
+                let name = hex_literal(&format!(r"(?i)(?<!\w)(\Q{}\E)(?!\w)", tables.join(r"\E|\Q")));
                 // MySQL 5.7 has no such patterns, so any table counts there.
                 let named = format!(
                     "from information_schema.processlist where true /*!80000 and {0} */ /*M! and {0} */",

@@ -9,6 +9,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
+use trine_engine_core::common::quoting::postgres::conninfo_value;
 
 use super::{CONNECT_TIMEOUT, decoded, home_file, is_loopback, section};
 use crate::error::{MoveInError, MoveResult};
@@ -118,8 +119,7 @@ impl Parameters {
 
     /// For one host.
     pub(crate) async fn connect(&self) -> MoveResult<Client> {
-        let pair =
-            |key: &&str| format!("{key}='{}' ", self.get(key).replace('\\', r"\\").replace('\'', r"\'"));
+        let pair = |key: &&str| format!("{key}={} ", conninfo_value(self.get(key)));
         let text: String = OF_DRIVER.iter().filter(|key| !self.get(key).is_empty()).map(pair).collect();
         let mut config: Config = text.parse()?;
         if let (None, Some(password)) = (config.get_password(), self.stored_password()) {
