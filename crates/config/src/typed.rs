@@ -7,9 +7,6 @@ use std::time::Duration;
 
 use jiff::{Span, SpanRelativeTo};
 
-/// The size of the largest file that [`read_text`] reads.
-const MAX_FILE_BYTES: u64 = 1 << 20;
-
 /// Parses `30s`, `1h30m` or `2 days`, in either case. A bare number counts in `bare_unit`.
 ///
 /// # Errors
@@ -67,21 +64,12 @@ pub fn read_text(path: impl AsRef<Path>) -> io::Result<String> {
 }
 
 pub(crate) fn text_of(file: impl Read) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "the file is larger than the limit of 1 MiB"));
-    }
-    let text = match bytes.strip_prefix(b"\xff\xfe") {
-        // Windows PowerShell writes UTF-16.
-        Some(rest) => {
-            let units = rest.chunks(2).map(|pair| pair.try_into().ok().map(u16::from_le_bytes));
-            units.collect::<Option<Vec<u16>>>().and_then(|units| String::from_utf16(&units).ok())
+    match trine_platform::decode_file(file, 1)? {
+        (text, false) => Ok(text),
+        (_, true) => {
+            Err(io::Error::new(io::ErrorKind::InvalidData, "the file is not text: save it as UTF-8"))
         }
-        None => String::from_utf8(bytes).ok(),
-    };
-    text.map(|text| text.trim_start_matches('\u{feff}').to_owned())
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is not text: save it as UTF-8"))
+    }
 }
 
 /// Makes a message that repeats input fit to show: one line, without its middle if it is long.
@@ -124,7 +112,7 @@ mod tests {
 
     #[test]
     fn a_file_loses_its_mark_and_has_a_limit() {
-        for saved in [b"ab".as_slice(), b"\xef\xbb\xbfab", b"\xff\xfea\0b\0"] {
+        for saved in [b"ab".as_slice(), b"\xef\xbb\xbfab", b"\xff\xfea\0b\0", b"\xfe\xff\0a\0b"] {
             assert_eq!(text_of(saved).unwrap(), "ab");
         }
         assert!(read_text("/dev/zero").unwrap_err().to_string().contains("1 MiB"));

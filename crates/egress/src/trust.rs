@@ -1,20 +1,18 @@
 //! The certificates by which a server is known.
 
 use std::fmt::Display;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use trine_platform::tls_provider;
+use trine_platform::{pem_certificates, tls_provider};
 
 /// A bundle of all public CAs has less than a tenth of this.
-const MAX_FILE_BYTES: u64 = 16 << 20;
+const MAX_FILE_MIB: u64 = 16;
 
 /// The certificates that all programs on this machine trust, or those of `SSL_CERT_FILE`. This blocks.
 #[must_use]
@@ -28,18 +26,11 @@ pub fn machine_certificates() -> Vec<CertificateDer<'static>> {
 /// The file can't be read, or has no certificate or a malformed one.
 pub fn read_certificates(path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
     let unusable = |why: &dyn Display| io::Error::other(format!("can't use {}: {why}", path.display()));
-    let mut pem = Vec::new();
-    let file = File::open(path).map_err(|error| unusable(&error))?;
-    if file.take(MAX_FILE_BYTES + 1).read_to_end(&mut pem).map_err(|e| unusable(&e))? as u64 > MAX_FILE_BYTES
-    {
-        return Err(unusable(&"it has more than 16 MiB"));
-    }
-    let read: Result<_, _> = CertificateDer::pem_slice_iter(&pem).collect();
-    let certificates: Vec<CertificateDer<'static>> = read.map_err(|error| unusable(&error))?;
+    let certificates = pem_certificates(path, MAX_FILE_MIB).map_err(|error| unusable(&error))?;
     for certificate in &certificates {
         RootCertStore::empty().add(certificate.clone()).map_err(|error| unusable(&error))?;
     }
-    if certificates.is_empty() { Err(unusable(&"there is no certificate in it")) } else { Ok(certificates) }
+    Ok(certificates)
 }
 
 /// Settings that accept a server whose certificate is one of `certificates`, or is issued by one.

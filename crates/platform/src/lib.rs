@@ -35,6 +35,7 @@ mod rate_limited_log;
 mod relay_threads;
 mod resolver;
 mod tcp_info;
+mod text_file;
 mod tls;
 
 pub use allocator::release_large_buffers;
@@ -64,4 +65,5 @@ pub use program::{ConfiguredProgram, ProgramError};
 pub use rate_limited_log::RateLimitedLog;
 pub use relay_threads::{LostWork, RelaySlot, RelayThreads};
 pub use resolver::Resolver;
+pub use text_file::{decode_file, pem_certificates, pem_key};
 pub use tls::tls_provider;

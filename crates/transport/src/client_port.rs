@@ -1,6 +1,5 @@
 //! TLS for the endpoints, with the team's own certificate and the authorities of its clients.
 
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,9 +9,8 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use trine_platform::tls_provider;
+use rustls_pki_types::CertificateDer;
+use trine_platform::{pem_certificates, pem_key, tls_provider};
 
 use crate::Identity;
 use crate::shown_certificate::ShownCertificate;
@@ -40,16 +38,12 @@ fn unusable(key: &str, path: &Path, why: impl std::fmt::Display) -> io::Error {
 }
 
 fn certificates(key: &str, path: &Path) -> io::Result<Vec<CertificateDer<'static>>> {
-    let text = fs::read(path).map_err(|e| unusable(key, path, e))?;
-    let all = CertificateDer::pem_slice_iter(&text).collect::<Result<Vec<_>, _>>().ok();
-    all.filter(|all| !all.is_empty()).ok_or_else(|| unusable(key, path, "it has no certificate in PEM"))
+    pem_certificates(path, 16).map_err(|e| unusable(key, path, e))
 }
 
 fn load(cert: &Path, key: &Path) -> io::Result<CertifiedKey> {
     let chain = certificates("cert_file", cert)?;
-    let text = fs::read(key).map_err(|e| unusable("key_file", key, e))?;
-    let der = PrivateKeyDer::from_pem_slice(&text);
-    let der = der.map_err(|_| unusable("key_file", key, "it has no key in PEM without a passphrase"))?;
+    let der = pem_key(key).map_err(|e| unusable("key_file", key, e))?;
     CertifiedKey::from_der(chain, der, &tls_provider())
         .map_err(|e| unusable("key_file", key, format!("it is not a key for endpoint.cert_file ({e})")))
 }

@@ -4,12 +4,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use rustls::ClientConfig;
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_postgres::config::SslMode;
 use tokio_postgres::{Client, Config};
 use tokio_postgres_rustls::MakeRustlsConnect;
 use trine_engine_core::common::quoting::postgres::conninfo_value;
+use trine_platform::{pem_certificates, pem_key};
 
 use super::{CONNECT_TIMEOUT, decoded, home_file, is_loopback, section};
 use crate::error::{MoveInError, MoveResult};
@@ -156,7 +155,7 @@ impl Parameters {
     }
 
     fn tls(&self) -> Result<ClientConfig, Box<dyn std::error::Error>> {
-        let read = |path: PathBuf| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
+        let read = |path: PathBuf| pem_certificates(&path, 16);
         let is_system = self.get("sslrootcert") == "system";
         let trusted = match self.file("sslrootcert", ".postgresql/root.crt") {
             _ if is_system => Some(trine_egress::machine_certificates()),
@@ -171,9 +170,7 @@ impl Parameters {
             .file("sslcert", ".postgresql/postgresql.crt")
             .zip(self.file("sslkey", ".postgresql/postgresql.key"))
         {
-            Some((chain, key)) => {
-                builder.with_client_auth_cert(read(chain)?, PrivateKeyDer::from_pem_file(key)?)?
-            }
+            Some((chain, key)) => builder.with_client_auth_cert(read(chain)?, pem_key(&key)?)?,
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols = vec![b"postgresql".to_vec()];
