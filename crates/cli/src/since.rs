@@ -1,13 +1,12 @@
-//! Times in arguments, as people, `date` and the databases write them.
+//! Times in arguments, as ages, in ISO 8601, and as the databases print them.
 
 use jiff::civil::{DateTime, Time};
-use jiff::fmt::rfc2822;
 use jiff::tz::TimeZone;
 use jiff::{Span, Timestamp, ZonedDateTime};
 
 /// Parses the argument of `--since`.
 pub(crate) fn parse_since(text: &str) -> Result<Timestamp, String> {
-    let forms = "use an age (90m, 12h, 30d), a day (2026-12-01) or a day and a time (2026-12-01T14:30)";
+    let forms = "this is no age or time in ISO 8601: use 90m, 12h, 30d, 2026-12-01 or 2026-12-01T14:30";
     let now = ZonedDateTime::now();
     let day = match text.trim().to_ascii_lowercase().as_str() {
         "today" => now.date().to_string(),
@@ -26,15 +25,7 @@ pub(crate) fn parse_duration(text: &str) -> Option<Span> {
 /// Parses an age or a time. A missing day or zone is that of `now`. `None`: the text is no time. An error: it
 /// is a time, but does not name exactly one moment.
 pub(crate) fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Result<Timestamp, String>> {
-    let mut words: Vec<&str> = text.split_whitespace().collect();
-    // `date` prints the zone before the year.
-    if let [_, _, _, _, .., zone, year] = words.as_mut_slice()
-        && year.len() == 4
-        && year.bytes().all(|byte| byte.is_ascii_digit())
-    {
-        std::mem::swap(zone, year);
-    }
-    let text = words.join(" ");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     if text.eq_ignore_ascii_case("now") {
         return Some(Ok(now.timestamp()));
     }
@@ -54,11 +45,6 @@ pub(crate) fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Result<Times
     if let Some(time) = without_zone(&text, now) {
         return Some(in_zone(time, now.time_zone()));
     }
-    if text.ends_with(|c: char| c.is_ascii_digit())
-        && let Ok(time) = rfc2822::parse(&text)
-    {
-        return Some(Ok(time.timestamp()));
-    }
     let (time, name) = text.trim_end_matches(']').rsplit_once([' ', '['])?;
     let zone = zone_named(name);
     let today = zone.clone().map_or_else(|| now.clone(), |zone| now.with_time_zone(zone));
@@ -72,28 +58,13 @@ pub(crate) fn parse_time(text: &str, now: &ZonedDateTime) -> Option<Result<Times
 /// Parses a text that has no zone.
 fn without_zone(text: &str, now: &ZonedDateTime) -> Option<DateTime> {
     // The parsers of ISO 8601 would accept a zone, and ignore it.
-    let iso =
-        text.parse::<DateTime>().ok().filter(|_| !text.contains('[') && text.parse::<Timestamp>().is_err());
-    let with_day = [
-        "%a %b %d %T%.f %Y",
-        "%a %b %d %I:%M:%S %p %Y",
-        "%a %d %b %T %Y",
-        "%a %d %b %Y %T",
-        "%a %d %b %Y %I:%M:%S %p",
-    ];
-    let times = ["%T%.f", "%R", "%I:%M:%S %p", "%I:%M %p"];
-    let days = ["%F", "%Y/%m/%d", "%b %d %Y", "%b %d, %Y", "%d %b %Y"];
-    let combined = days.iter().flat_map(|day| times.map(|time| format!("{day} {time}")));
-    let of_day = || times.iter().find_map(|form| Time::strptime(form, text).ok());
-    iso.or_else(|| {
-        with_day
-            .map(String::from)
-            .into_iter()
-            .chain(combined)
-            .find_map(|form| DateTime::strptime(form, text).ok())
-            .filter(|time| time.year() >= 1970)
-    })
-    .or_else(|| of_day().map(|time| now.date().to_datetime(time)))
+    let iso = text.parse().ok().filter(|_| !text.contains('[') && text.parse::<Timestamp>().is_err());
+    // MariaDB's log has hours of one digit. The other layout is that of PostgreSQL's `timeofday()`.
+    let printed =
+        || ["%F %T%.f", "%a %b %d %T%.f %Y"].iter().find_map(|form| DateTime::strptime(form, text).ok());
+    let of_day = || ["%T%.f", "%R"].iter().find_map(|form| Time::strptime(form, text).ok());
+    iso.or_else(|| printed().filter(|time| time.year() >= 1970))
+        .or_else(|| Some(now.date().to_datetime(of_day()?)))
 }
 
 /// The zone of a name that means the same everywhere: `UTC`, `+01` or `Europe/Paris`.
@@ -120,7 +91,7 @@ fn with_abbreviation(time: DateTime, name: &str, local: &TimeZone) -> Result<Tim
             && local.to_offset_info(*moment).abbreviation().eq_ignore_ascii_case(name)
     };
     [moments.earlier(), moments.later()].into_iter().flatten().find(is_meant).ok_or_else(|| {
-        format!("{name} is not this machine's zone at {time}: use UTC, +01:00, or a name like Europe/Paris")
+        format!("{name} is not this machine's zone at {time}: use 24 hours, and UTC, +01:00 or Europe/Paris")
     })
 }
 
@@ -145,14 +116,7 @@ mod tests {
             "14:30",
             "14:30:00",
             "13:30:00 utc",
-            "2:30 pm",
-            "2026-12-28 2:30 PM",
-            "2026/12/28 14:30:00",
-            "Dec 28 2026 14:30",
-            "28 Dec 2026 14:30:00",
             "@1798464600",
-            "Mon 28 Dec 13:30:00 GMT 2026",
-            "Mon 28 Dec 2026 02:30:00 PM CET",
             "210m",
             "3H30M",
             "210 Minutes AGO",
@@ -168,9 +132,7 @@ mod tests {
             "2026-12-28 14:30:00 CET",
             "2026-12-28 08:30 America/New_York",
             "2026-12-28T08:30:00[America/New_York]",
-            "Mon Dec 28 13:30:00 UTC 2026",
-            "Mon Dec 28 02:30:00 PM CET 2026",
-            "Mon, 28 Dec 2026 15:30:00 +0200",
+            "Mon Dec 28 14:30:00.000000 2026 CET",
         ] {
             assert_eq!(in_paris(text), Some(Ok("2026-12-28T13:30:00Z".into())), "{text}");
         }
@@ -195,10 +157,21 @@ mod tests {
             ("2026-12-28 14:30 CST", "not this machine's zone"),
             ("2026-07-01 14:30 CET", "not this machine's zone"),
             ("2026-12-28 14:30 UTC+1", "not this machine's zone"),
+            ("2026-12-28 02:30:00 PM", "use 24 hours"),
         ] {
             assert!(in_paris(text).unwrap().unwrap_err().contains(why), "{text}");
         }
-        for wrong in ["", "lately", "30", "1430", "-3d", "25:00:00", "14:30+05", "2026-12-28T14:30+05 UTC"] {
+        for wrong in [
+            "",
+            "lately",
+            "30",
+            "1430",
+            "-3d",
+            "25:00:00",
+            "14:30+05",
+            "2026-12-28T14:30+05 UTC",
+            "12/28/2026",
+        ] {
             assert!(parse_since(wrong).unwrap_err().contains("30d"), "{wrong}");
         }
     }

@@ -246,8 +246,8 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     if let Some(offset) = after("position", text).and_then(|text| OffsetUnit::Transactions.parse(text)) {
         return Ok(RestoreTarget::Offset(offset));
     }
-    let forms = "use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or \
-                 position:3:57), or name:BACKUP";
+    let forms = "this form is not known: use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a \
+                 position (16/B374D848, or position:3:57), or name:BACKUP";
     let time = parse_time(text, &jiff::ZonedDateTime::now()).ok_or(forms)??;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
