@@ -2,14 +2,13 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tokio::sync::OnceCell;
 use trine_engine_core::guard::own_program;
-use trine_platform::error_chain;
+use trine_platform::{error_chain, run_program};
 use trine_protocol::FeatureLevel;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -57,18 +56,8 @@ pub(crate) async fn running_version() -> Result<String, String> {
 
 async fn output(program: &Path, arguments: Vec<OsString>) -> Result<String, String> {
     let mut command = Command::new(program);
-    command
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .kill_on_drop(true);
-    let run = async {
-        // A start waits for the program's file, and this thread makes the cluster's decisions.
-        let started = tokio::task::spawn_blocking(move || command.spawn()).await;
-        started.map_err(std::io::Error::other)??.wait_with_output().await
-    };
-    let why = match tokio::time::timeout(TIMEOUT, run).await {
+    command.args(arguments);
+    let why = match tokio::time::timeout(TIMEOUT, run_program(command, &[])).await {
         Ok(Ok(said)) if said.status.success() => {
             return Ok(String::from_utf8_lossy(&said.stdout).into_owned());
         }

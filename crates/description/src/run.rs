@@ -1,34 +1,26 @@
 //! Runs a program to its end, with a deadline. Makes the initial data of a database.
 
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
-use std::time::Duration;
+use std::process::ExitStatus;
 use std::{fs, io};
 
-use rustix::process::{Pid, Signal, kill_process_group};
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout_at};
 use trine_engine_core::EngineError;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_file, remove_tree, sync_all};
 use trine_engine_core::common::host_name;
 use trine_engine_core::common::tool::says_disk_full;
-use trine_engine_core::guard::{blocking, process_tree};
+use trine_engine_core::guard::blocking;
+use trine_platform::RunningProgram;
 
 use super::spec::{DatabaseSpec, Program};
-
-/// How much of each output of a program is kept, in bytes.
-const MAX_OUTPUT: usize = 64 << 10;
-/// How long to wait for the rest of the output after a program has ended: a child of the program may keep the
-/// pipe open.
-const OUTPUT_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// How a program ended.
 #[derive(Debug)]
 pub(super) struct ProgramOutput {
     pub(super) status: ExitStatus,
-    /// The program's stdout, then its stderr, at most 64 KiB of each.
+    /// The program's stdout, then its stderr.
     pub(super) output: String,
 }
 
@@ -39,54 +31,22 @@ pub(super) enum RunError {
     Deadline(String),
 }
 
-/// Kills the process group of a program when this value is dropped.
-struct ProcessGroup(Option<Pid>);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(pid) = self.0 {
-            let _ = kill_process_group(pid, Signal::KILL);
-        }
-    }
-}
-
 impl DatabaseSpec {
     /// Runs a program as the database's user, with the database's environment, in `{run}`. The process group
     /// of the program is killed at the deadline, when the future is dropped, and after the program has ended.
     pub(super) async fn run(&self, program: &Program, deadline: Instant) -> Result<ProgramOutput, RunError> {
         let mut command = Command::new(&program.path);
         command.args(&program.args).env_clear().envs(self.env.iter().cloned());
-        command.current_dir(&self.placeholders.run).process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.current_dir(&self.placeholders.run);
         host_name::configure(command.as_std_mut(), &self.env, self.agent_run(), self.account.change_to());
         Account::from_ids(None).configure_command(&mut command);
-        let mut child = command.spawn().map_err(RunError::Start)?;
-        let group = ProcessGroup(child.id().and_then(process_tree::pid));
+        let running = RunningProgram::start(&mut command).map_err(RunError::Start)?;
         let (mut out, mut err) = (Vec::new(), Vec::new());
-        let mut pipes = (child.stdout.take(), child.stderr.take());
-        let mut status = None;
-        let finished = async {
-            let mut read = std::pin::pin!(async {
-                tokio::join!(read(pipes.0.as_mut(), &mut out), read(pipes.1.as_mut(), &mut err))
-            });
-            tokio::select! {
-                _ = &mut read => {
-                    status = Some(child.wait().await);
-                }
-                ended = child.wait() => {
-                    status = Some(ended);
-                    let _ = timeout(OUTPUT_TIMEOUT, read).await;
-                }
-            }
-        };
-        let late = timeout_at(deadline, finished).await.is_err();
-        drop(group);
-        let output = [out, err].concat();
-        let output = String::from_utf8_lossy(&output).into_owned();
-        match status {
-            Some(Ok(status)) => Ok(ProgramOutput { status, output }),
-            Some(Err(e)) if !late => Err(RunError::Start(e)),
-            _ => Err(RunError::Deadline(output)),
+        let ended = timeout_at(deadline, running.collect(&mut out, &mut err)).await;
+        let output = String::from_utf8_lossy(&[out, err].concat()).into_owned();
+        match ended {
+            Ok(status) => Ok(ProgramOutput { status: status.map_err(RunError::Start)?, output }),
+            Err(_) => Err(RunError::Deadline(output)),
         }
     }
 
@@ -130,16 +90,6 @@ impl DatabaseSpec {
                 failed(format!("{name} did not end within {:?}: {}", self.init_deadline, last_lines(&output)))
             }
         }
-    }
-}
-
-async fn read(from: Option<&mut (impl AsyncRead + Unpin)>, into: &mut Vec<u8>) {
-    let Some(from) = from else { return };
-    let mut piece = [0; 4096];
-    // Output beyond the limit is read and discarded, so that the program does not block on a full pipe.
-    while let Ok(n @ 1..) = from.read(&mut piece).await {
-        let room = MAX_OUTPUT.saturating_sub(into.len()).min(n);
-        into.extend_from_slice(piece.get(..room).unwrap_or_default());
     }
 }
 

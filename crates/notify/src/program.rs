@@ -18,7 +18,7 @@ pub(crate) async fn run(program: &Path, args: &[String], input: &[u8]) -> Result
     let environment = [("PATH", path.as_str()), ("LC_ALL", "C.UTF-8"), ("HOME", "/")];
     let environment = environment.map(|(name, value)| (name.into(), value.into())).into();
     let program = ConfiguredProgram { path: program, args, environment, timeout: PROGRAM_TIMEOUT };
-    program.run(input).await.map_err(|error| match error {
+    program.run(input).await.map(drop).map_err(|error| match error {
         ProgramError::Run { program, reason } => DeliveryError::Run { program, reason },
         ProgramError::Timeout { program, seconds } => {
             DeliveryError::Timeout { receiver: program.display().to_string(), seconds }

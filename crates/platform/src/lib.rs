@@ -61,7 +61,7 @@ pub use patience::{patient, set_patience};
 pub use pending_connections::{PendingConnection, PendingConnections, network_of};
 pub use priority::{GrantedPriority, ThreadPriority, ordinary_nice, set_thread_priority};
 pub use private_files::{make_private, protect_node_folder};
-pub use program::{ConfiguredProgram, ProgramError};
+pub use program::{ConfiguredProgram, Pipe, ProgramError, RunningProgram, run_program};
 pub use rate_limited_log::RateLimitedLog;
 pub use relay_threads::{LostWork, RelaySlot, RelayThreads};
 pub use resolver::Resolver;

@@ -61,7 +61,7 @@ async fn join_file(config: &Config, of: &Replacement, flag: &str) -> Result<Stri
     args.push(format!("--config={}", std::path::absolute(&config.file).unwrap_or_default().display()));
     args.extend(config.replace.ca_dir.iter().map(|dir| format!("--ca-dir={}", dir.display())));
     let (path, timeout) = (Path::new(own_program::PATH), config.replace.timeout);
-    let made = ConfiguredProgram { path, args: &args, environment: Vec::new(), timeout }.output(&[]).await;
+    let made = ConfiguredProgram { path, args: &args, environment: Vec::new(), timeout }.run(&[]).await;
     made.map_err(|error| {
         let why = if let ProgramError::Failed { output, .. } = error { output } else { error.to_string() };
         format!("{} can't make the file for a new machine with replace.ca_dir: {why}", config.node)

@@ -50,6 +50,6 @@ async fn run_program(
     environment.extend(common.iter().chain(more).map(|(name, value)| (name.into(), value.into())));
     let program =
         ConfiguredProgram { path: Path::new(path), args, environment, timeout: config.replace.timeout };
-    let printed = program.output(input.as_bytes()).await.map_err(|error| error.to_string())?;
+    let printed = program.run(input.as_bytes()).await.map_err(|error| error.to_string())?;
     Ok(printed.trim().lines().next_back().unwrap_or_default().trim().to_owned())
 }

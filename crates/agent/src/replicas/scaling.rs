@@ -151,7 +151,7 @@ async fn run_hook(
     let timeout = autoscaling.hook_timeout;
     let ended =
         ConfiguredProgram { path: &hook.program, args: &hook.args, environment, timeout }.run(&[]).await;
-    let ended = ended.map_err(|error| hide_token(error, &token));
+    let ended = ended.map(drop).map_err(|error| hide_token(error, &token));
     ended.inspect_err(|error| tracing::warn!(replica = %name, %error, "a hook of the autoscaling has failed"))
 }
 

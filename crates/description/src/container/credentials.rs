@@ -1,14 +1,13 @@
 //! The credentials for the registry of an image.
 
-use std::process::Stdio;
 use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
 use serde::Deserialize;
-use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 use tokio::time::timeout;
 use trine_engine_core::ContainerError;
+use trine_platform::run_program;
 
 use crate::run::last_lines;
 use crate::table::RegistryLogin;
@@ -67,19 +66,11 @@ pub(super) async fn credentials(
 
 async fn run_helper(program: &str, server: &str) -> Result<HelperResponse, String> {
     let mut command = Command::new(program);
-    command.arg("get").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    let mut child = command
-        .spawn()
+    command.arg("get");
+    let output = timeout(PATIENCE, run_program(command, server.as_bytes()))
+        .await
+        .map_err(|_| format!("no answer within {PATIENCE:?}"))?
         .map_err(|e| format!("it can't be run: {e}; install it in a folder of the agent's PATH"))?;
-    let work = async {
-        if let Some(mut stdin) = child.stdin.take() {
-            // A helper that has already ended explains the reason in its output.
-            let _ = stdin.write_all(server.as_bytes()).await;
-        }
-        child.wait_with_output().await
-    };
-    let output = timeout(PATIENCE, work).await.map_err(|_| format!("no answer within {PATIENCE:?}"))?;
-    let output = output.map_err(|e| e.to_string())?;
     if !output.status.success() {
         // Helpers write their errors to stdout. The output contains a secret only if the helper succeeded.
         let said = [output.stdout, output.stderr].concat();

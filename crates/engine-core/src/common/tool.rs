@@ -1,10 +1,9 @@
 //! Runs the tools of a database.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::process::Command;
+use trine_platform::{Pipe, RunningProgram};
 
 use super::account::Account;
 use crate::EngineError;
@@ -68,17 +67,6 @@ pub fn says_disk_full(output: &str) -> bool {
     output.lines().any(|line| has_any(line, &full) && !has_any(line, &others))
 }
 
-/// Kills a tool and all its children when dropped.
-struct ProcessGroup(Option<rustix::process::Pid>);
-
-impl Drop for ProcessGroup {
-    fn drop(&mut self) {
-        if let Some(pid) = self.0 {
-            let _ = rustix::process::kill_process_group(pid, rustix::process::Signal::KILL);
-        }
-    }
-}
-
 impl Tool<'_> {
     /// Runs the tool to its end, and calls `line` for each line of its output. Dropping the future kills the
     /// tool.
@@ -87,65 +75,29 @@ impl Tool<'_> {
         args: &[String],
         mut line: impl FnMut(&str) + Send,
     ) -> Result<ToolOutput, EngineError> {
-        let failed = EngineError::io("run", &self.program);
-        let mut child = match self.spawn(args) {
-            Ok(child) => child,
-            Err(e) => return Err(failed(e)),
-        };
-        let mut group = ProcessGroup(child.id().and_then(crate::guard::process_tree::pid));
-        let (Some(mut out), Some(mut err)) = (child.stdout.take(), child.stderr.take()) else {
-            return Err(failed(std::io::Error::other("no output")));
-        };
+        let mut command = Command::new(&self.program);
+        configure_command(command.args(args).current_dir(self.workdir), self.account);
+        let failed = || EngineError::io("run", &self.program);
         let (mut text, mut errors) = (String::new(), String::new());
         let (mut of_out, mut of_err) = (LineSplitter::default(), LineSplitter::default());
-        let (mut from_out, mut from_err) = ([0; 4096], [0; 4096]);
-        let (mut out_open, mut err_open) = (true, true);
-        while out_open || err_open {
-            tokio::select! {
-                n = out.read(&mut from_out), if out_open => {
-                    let piece = decode(from_out.get(..n.unwrap_or(0)));
-                    out_open = !piece.is_empty();
-                    of_out.push(&piece, &mut line);
-                    append_output(&mut text, &piece);
-                }
-                n = err.read(&mut from_err), if err_open => {
-                    let piece = decode(from_err.get(..n.unwrap_or(0)));
-                    err_open = !piece.is_empty();
-                    of_err.push(&piece, &mut line);
-                    append_output(&mut text, &piece);
-                    append_output(&mut errors, &piece);
-                }
+        let take = |pipe, piece: &[u8]| {
+            let piece = String::from_utf8_lossy(piece).replace('\r', "\n");
+            append_output(&mut text, &piece);
+            if pipe == Pipe::Stdout {
+                of_out.push(&piece, &mut line);
+            } else {
+                of_err.push(&piece, &mut line);
+                append_output(&mut errors, &piece);
             }
-        }
-        let status = child.wait().await.map_err(failed)?;
-        group.0 = None;
+        };
+        let program = RunningProgram::start(&mut command).map_err(failed())?;
+        let status = program.follow(take).await.map_err(failed())?;
         Ok(ToolOutput { ok: status.success(), text, stderr: errors })
-    }
-
-    fn spawn(&self, args: &[String]) -> std::io::Result<tokio::process::Child> {
-        let mut command = Command::new(&self.program);
-        command.args(args).current_dir(self.workdir).process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        configure_command(&mut command, self.account);
-        command.spawn()
     }
 }
 
 /// How much of a tool's output is kept, in bytes.
 const MAX_OUTPUT: usize = 64 << 10;
-
-/// Reads a tool's output to its end. Returns the last part.
-pub async fn read_output(mut output: impl AsyncRead + Unpin) -> String {
-    let (mut text, mut bytes) = (String::new(), [0; 4096]);
-    while let Ok(length @ 1..) = output.read(&mut bytes).await {
-        append_output(&mut text, &decode(bytes.get(..length)));
-    }
-    text
-}
-
-fn decode(bytes: Option<&[u8]>) -> String {
-    String::from_utf8_lossy(bytes.unwrap_or_default()).replace('\r', "\n")
-}
 
 /// Appends `piece` to the kept output. Removes the beginning when the output is too long.
 fn append_output(text: &mut String, piece: &str) {
