@@ -1,22 +1,19 @@
 //! HTTP proxies: which server is reached through one, and the tunnel for TLS.
 
-use std::net::IpAddr;
 use std::{fmt, io};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use http::{HeaderValue, StatusCode};
-use ipnet::IpNet;
-use percent_encoding::percent_decode_str;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use http::header::{HOST, PROXY_AUTHORIZATION};
+use http::{Request, StatusCode, Uri};
+use hyper::client::conn::http1;
+use hyper_util::client::proxy::matcher::{Intercept, Matcher};
+use hyper_util::rt::TokioIo;
+use trine_platform::BoxStream;
 use url::Url;
 
 /// This machine, and the clouds' metadata services. A proxy would reach its own machine under these names,
 /// and return its own credentials.
 const NEVER_PROXIED: &str =
     "localhost,127.0.0.0/8,::1,169.254.0.0/16,fe80::/10,fd00:ec2::/32,fd20:ce::254,metadata.google.internal";
-/// The longest answer to `CONNECT`, in bytes.
-const MAX_ANSWER: usize = 16 << 10;
 
 /// Says which proxy leads to a server. By default, none does.
 #[derive(Clone, Default)]
@@ -40,18 +37,25 @@ impl ProxyRules {
     }
 
     /// The proxy for a server. `None`: the server is reached directly.
-    ///
-    /// # Errors
-    /// The URL of this proxy can't be used.
-    pub fn proxy_for(&self, is_tls: bool, host: &str, port: u16) -> io::Result<Option<HttpProxy>> {
-        let (url, variable) = if is_tls { (&self.https, "HTTPS_PROXY") } else { (&self.http, "HTTP_PROXY") };
-        let mut rules = self.exceptions.split([',', ' ']).chain(NEVER_PROXIED.split(','));
-        let Some(url) = url.as_ref().filter(|_| !rules.any(|rule| covers(rule, host, port))) else {
-            return Ok(None);
-        };
-        HttpProxy::parse(url).map(Some).ok_or_else(|| {
-            io::Error::other(format!("can't use the proxy: set {variable}=http://[USER:PASSWORD@]HOST:PORT"))
-        })
+    pub(crate) fn proxy_for(&self, server: &Uri) -> io::Result<Option<Intercept>> {
+        let (is_tls, _, port) = server_of(server);
+        let (text, variable) = if is_tls { (&self.https, "HTTPS_PROXY") } else { (&self.http, "HTTP_PROXY") };
+        let Some(text) = text else { return Ok(None) };
+        // The matcher knows no ports, brackets or `*.`, which other programs allow in `no_proxy`.
+        let port = format!(":{port}");
+        let direct = self.exceptions.split([',', ' ']).map(|rule| rule.strip_suffix(&port).unwrap_or(rule));
+        let direct = direct.map(|rule| rule.trim_start_matches("*.").trim_matches(['[', ']']));
+        let direct = direct.chain([NEVER_PROXIED]).collect::<Vec<_>>().join(",");
+        // `Url` encodes the special characters of a password. A wrong URL must not fail a direct request.
+        let scheme = if text.contains("://") { "" } else { "http://" };
+        let url = Url::parse(&format!("{scheme}{text}")).ok().filter(|url| url.scheme() == "http");
+        let matcher = Matcher::builder().all(url.as_ref().map_or("wrong", Url::as_str)).no(direct);
+        match matcher.build_strict().map(|matcher| matcher.intercept(server)) {
+            Ok(proxy) if proxy.is_none() || url.is_some() => Ok(proxy),
+            _ => Err(io::Error::other(format!(
+                "can't use the proxy: set {variable}=http://[USER:PASSWORD@]HOST:PORT"
+            ))),
+        }
     }
 }
 
@@ -62,95 +66,55 @@ impl fmt::Debug for ProxyRules {
     }
 }
 
-/// Whether one entry of `no_proxy` means this server.
-fn covers(rule: &str, host: &str, port: u16) -> bool {
-    let rule = rule.strip_suffix(&format!(":{port}")).unwrap_or(rule);
-    let [name, host] = [rule, host].map(|text| text.trim_matches(['[', ']', '*', '.']).to_lowercase());
-    match host.parse::<IpAddr>() {
-        _ if rule == "*" => true,
-        Ok(ip) => name.parse() == Ok(ip) || name.parse::<IpNet>().is_ok_and(|net| net.contains(&ip)),
-        Err(_) => host == name || host.ends_with(&format!(".{name}")),
-    }
+/// Whether the server speaks TLS, its name, and its port. An IPv6 address is in brackets.
+pub(crate) fn server_of(uri: &Uri) -> (bool, &str, u16) {
+    let is_tls = uri.scheme_str() == Some("https");
+    (is_tls, uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 }))
 }
 
-/// A proxy. Its text is `HOST:PORT`.
-#[derive(Clone, Debug)]
-pub struct HttpProxy {
-    /// The name or the address. An IPv6 address is in brackets.
-    pub host: String,
-    /// The port.
-    pub port: u16,
-    /// The value of `Proxy-Authorization`.
-    pub authorization: Option<HeaderValue>,
-}
-
-impl HttpProxy {
-    fn parse(text: &str) -> Option<Self> {
-        let scheme = if text.contains("://") { "" } else { "http://" };
-        let url = Url::parse(&format!("{scheme}{text}")).ok().filter(|url| url.scheme() == "http")?;
-        let login = format!("{}:{}", url.username(), url.password().unwrap_or_default());
-        let encoded = BASE64.encode(percent_decode_str(&login).collect::<Vec<_>>());
-        let mut value = HeaderValue::try_from(format!("Basic {encoded}")).ok()?;
-        value.set_sensitive(true);
-        let authorization = (login != ":").then_some(value);
-        Some(Self { host: url.host_str()?.to_owned(), port: url.port_or_known_default()?, authorization })
+/// Turns a connection to a proxy into one to a server, whose name the proxy resolves. hyper-util's `Tunnel`
+/// would hide the status of a refusal, which tells a forbidden server from one that is down.
+pub(crate) async fn tunnel(stream: BoxStream, proxy: &Intercept, server: &Uri) -> io::Result<BoxStream> {
+    let (_, host, port) = server_of(server);
+    let server = format!("{host}:{port}");
+    let mut request = Request::connect(&server).header(HOST, &server);
+    if let Some(login) = proxy.basic_auth() {
+        request = request.header(PROXY_AUTHORIZATION, login);
     }
-
-    /// Turns a connection to this proxy into one to a server. The proxy resolves the server's name.
-    ///
-    /// # Errors
-    /// The proxy refuses, or the connection fails.
-    pub async fn tunnel(
-        &self,
-        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        host: &str,
-        port: u16,
-    ) -> io::Result<()> {
-        let server = match host.parse() {
-            Ok(IpAddr::V6(ip)) => format!("[{ip}]:{port}"),
-            _ => format!("{host}:{port}"),
-        };
-        let login = self.authorization.as_ref().and_then(|value| value.to_str().ok());
-        let login = login.map(|value| format!("Proxy-Authorization: {value}\r\n")).unwrap_or_default();
-        stream
-            .write_all(format!("CONNECT {server} HTTP/1.1\r\nHost: {server}\r\n{login}\r\n").as_bytes())
-            .await?;
-        // What follows the empty line belongs to the caller, so nothing is read ahead.
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") && answer.len() < MAX_ANSWER {
-            answer.push(stream.read_u8().await?);
+    let request = request.body(String::new()).map_err(io::Error::other)?;
+    let failed = |e| io::Error::other(format!("it gives no answer in HTTP ({e}): check HTTPS_PROXY"));
+    let handshake = http1::Builder::new().title_case_headers(true).handshake(TokioIo::new(stream));
+    let (mut sender, connection) = handshake.await.map_err(failed)?;
+    tokio::spawn(connection.with_upgrades());
+    let answer = sender.send_request(request).await.map_err(failed)?;
+    let why = match answer.status() {
+        status if status.is_success() => {
+            return Ok(Box::new(TokioIo::new(hyper::upgrade::on(answer).await.map_err(failed)?)));
         }
-        let why = match answer.get(9..12).and_then(|code| StatusCode::from_bytes(code).ok()) {
-            Some(status) if status.is_success() => return Ok(()),
-            Some(StatusCode::PROXY_AUTHENTICATION_REQUIRED) => {
-                "it wants a login: check USER:PASSWORD@ in HTTPS_PROXY".to_owned()
-            }
-            Some(status) => format!("it answers {status}: allow {server} there, or add it to NO_PROXY"),
-            None => "its answer is not HTTP: check HTTPS_PROXY".to_owned(),
-        };
-        Err(io::Error::other(why))
-    }
-}
-
-impl fmt::Display for HttpProxy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
-    }
+        StatusCode::PROXY_AUTHENTICATION_REQUIRED => {
+            "it wants a login: check USER:PASSWORD@ in HTTPS_PROXY".into()
+        }
+        status => format!("it answers {status}: allow {server} there, or add it to NO_PROXY"),
+    };
+    Err(io::Error::other(why))
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
     use super::*;
 
-    fn proxy(url: &str, exceptions: &str, host: &str) -> io::Result<Option<HttpProxy>> {
+    fn proxy(url: &str, exceptions: &str, host: &str) -> io::Result<Option<Intercept>> {
         let rules = ProxyRules { https: Some(url.into()), http: None, exceptions: exceptions.into() };
-        rules.proxy_for(true, host, 443)
+        rules.proxy_for(&format!("https://{host}").parse().unwrap())
     }
 
     #[test]
     fn this_machine_the_metadata_and_the_exceptions_are_reached_directly() {
         let is_direct = |exceptions, host| proxy("p:3128", exceptions, host).unwrap().is_none();
-        for host in ["169.254.169.254", "169.254.170.2", "[fd00:ec2::23]", "metadata.google.internal", "::1"]
+        for host in
+            ["169.254.169.254", "169.254.170.2", "[fd00:ec2::23]", "metadata.google.internal", "[::1]"]
         {
             assert!(is_direct("", host), "{host}");
         }
@@ -162,19 +126,25 @@ mod tests {
             assert!(!is_direct(exceptions, host), "{host}");
         }
         assert!(!proxy("socks5://me:SECRET@p", "", "a").unwrap_err().to_string().contains("SECRET"));
+        assert!(proxy("socks5://p", "*.example", "a.example").unwrap().is_none());
     }
 
     #[tokio::test]
     async fn a_tunnel_logs_in_and_opens_only_if_the_proxy_agrees() {
-        let proxy = proxy("http://me:a%40b@p", "", "a").unwrap().unwrap();
-        for status in [200, 403, 407] {
-            let ((mut near, mut far), mut sent) = (tokio::io::duplex(1024), String::new());
-            far.write_all(format!("HTTP/1.1 {status} X\r\nVia: p\r\n\r\n!").as_bytes()).await.unwrap();
-            assert_eq!(proxy.tunnel(&mut near, "fd00::9", 443).await.is_ok(), status == 200);
-            assert_eq!(near.read_u8().await.unwrap(), b'!');
-            drop(near);
-            far.read_to_string(&mut sent).await.unwrap();
+        let server = Uri::from_static("https://[fd00::9]");
+        for (url, status) in [("http://me:a%40b@p", 200), ("me:a@b@p", 403), ("me:a%40b@p:1", 407)] {
+            let (proxy, (near, mut far)) = (proxy(url, "", "a").unwrap().unwrap(), tokio::io::duplex(1024));
+            let (opened, sent) = tokio::join!(tunnel(Box::new(near), &proxy, &server), async {
+                let mut sent = Vec::with_capacity(1024);
+                far.read_buf(&mut sent).await.unwrap();
+                far.write_all(format!("HTTP/1.1 {status} X\r\nVia: p\r\n\r\n!").as_bytes()).await.unwrap();
+                String::from_utf8(sent).unwrap()
+            });
             assert!(sent.starts_with("CONNECT [fd00::9]:443 ") && sent.contains(" bWU6YUBi\r\n"), "{sent}");
+            assert_eq!(opened.is_ok(), status == 200);
+            if let Ok(mut stream) = opened {
+                assert_eq!(stream.read_u8().await.unwrap(), b'!');
+            }
         }
     }
 }

@@ -1,8 +1,6 @@
 //! The HTTP client: one request on one connection, with limits for everything.
 
-use std::fmt::Display;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::error::Error;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,13 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Method, Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
 use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use trine_egress::{HttpProxy, ProxyRules};
-use trine_platform::{BoxStream, Network, strip_os_error_codes};
+use trine_egress::{HttpDialer, ProxyRules};
+use trine_platform::{Network, error_chain};
 
 use crate::formats::Post;
 use crate::tls::TlsSettings;
@@ -83,118 +77,57 @@ impl HttpClient {
         &self,
         url: &HttpUrl,
         ca_file: Option<&Path>,
-        mut request: http::request::Builder,
+        request: http::request::Builder,
         body: Bytes,
     ) -> Result<Vec<u8>, Setback> {
-        let proxy = self.proxies.proxy_for(url.tls, &url.host, url.port);
-        let proxy =
-            proxy.map_err(|e| DeliveryError::Connect { server: url.to_string(), reason: e.to_string() })?;
-        // Without TLS there is no tunnel: the proxy reads the request itself.
-        let forwarder = proxy.as_ref().filter(|_| !url.tls);
-        if let Some(login) = forwarder.and_then(|proxy| proxy.authorization.as_ref()) {
-            request = request.header(header::PROXY_AUTHORIZATION, login);
-        }
         let request = request
-            .uri(if forwarder.is_some() { format!("{url}{}", url.path) } else { url.path.clone() })
-            .header(header::HOST, &url.authority)
+            .uri(format!("{url}{}", url.path))
             .header(header::USER_AGENT, "trine")
             .header(header::CONNECTION, "close")
             .body(Full::new(body))
             .map_err(|e| DeliveryError::Request { server: url.to_string(), reason: e.to_string() })?;
-        let sent = async { exchange(url, self.connect(url, proxy.as_ref(), ca_file).await?, request).await };
-        timeout(REQUEST_TIMEOUT, sent).await.unwrap_or_else(|_| {
+        timeout(REQUEST_TIMEOUT, self.exchange(url, ca_file, request)).await.unwrap_or_else(|_| {
             Err(DeliveryError::Timeout { receiver: url.to_string(), seconds: REQUEST_TIMEOUT.as_secs() }
                 .into())
         })
     }
 
-    async fn connect(
+    async fn exchange(
         &self,
         url: &HttpUrl,
-        proxy: Option<&HttpProxy>,
         ca_file: Option<&Path>,
-    ) -> Result<BoxStream, DeliveryError> {
-        let failed = |e: &dyn Display| DeliveryError::Connect {
-            server: proxy.map_or_else(|| url.to_string(), |proxy| format!("{url} through the proxy {proxy}")),
-            reason: strip_os_error_codes(&e.to_string()),
-        };
-        let mut connected = Err(failed(&"its name has no address"));
-        let (host, port) = proxy.map_or((&url.host, url.port), |proxy| (&proxy.host, proxy.port));
-        for address in addresses(host.trim_matches(['[', ']']), port).await? {
-            connected = match timeout(CONNECT_TIMEOUT, self.network.connect(address)).await {
-                Ok(Ok(stream)) => Ok(stream),
-                Ok(Err(e)) => Err(failed(&e)),
-                Err(_) => Err(failed(&format!("{address} does not answer"))),
-            };
-            if connected.is_ok() {
-                break;
+        request: Request<Full<Bytes>>,
+    ) -> Result<Vec<u8>, Setback> {
+        let server = || url.to_string();
+        let tls = if url.tls { self.tls.get(ca_file).await.map(Some) } else { Ok(None) };
+        let tls =
+            tls.map_err(|e| DeliveryError::Certificates { server: server(), reason: error_chain(&e) })?;
+        let (network, proxies) = (Some(Arc::clone(&self.network)), self.proxies.clone());
+        let dialer = HttpDialer { network, proxies, tls, connect_timeout: CONNECT_TIMEOUT };
+        let lost = |reason| DeliveryError::Answer { server: server(), reason };
+        let response = trine_egress::HttpClient::new(dialer, None).send(request).await.map_err(|e| {
+            let mut reason = error_chain(e.source().unwrap_or(&e));
+            if reason.contains("UnknownIssuer") {
+                reason = "its certificate is not trusted: name a file with it or its CA in ca_file".into();
             }
-        }
-        let mut stream = connected?;
-        if !url.tls {
-            return Ok(stream);
-        }
-        if let Some(proxy) = proxy {
-            proxy.tunnel(&mut stream, &url.host, url.port).await.map_err(|e| failed(&e))?;
-        }
-        let config = self.tls.get(ca_file).await.map_err(|e| DeliveryError::Certificates {
-            server: url.to_string(),
-            reason: strip_os_error_codes(&e.to_string()),
+            if e.is_connect() { DeliveryError::Connect { server: server(), reason } } else { lost(reason) }
         })?;
-        let name = ServerName::try_from(url.host.clone()).map_err(|e| failed(&e))?;
-        match TlsConnector::from(config).connect(name, stream).await {
-            Ok(stream) => Ok(Box::new(stream)),
-            Err(e) if e.to_string().contains("UnknownIssuer") => {
-                Err(failed(&"its certificate is not trusted: name a file with it or its CA in ca_file"))
-            }
-            Err(e) => Err(failed(&e)),
-        }
-    }
-}
-
-/// The addresses of the server. They are looked up for each request, because a name can get new ones.
-async fn addresses(host: &str, port: u16) -> Result<Vec<SocketAddr>, DeliveryError> {
-    if let Ok(address) = host.parse::<IpAddr>() {
-        return Ok(vec![SocketAddr::new(address, port)]);
-    }
-    let found = tokio::net::lookup_host((host, port)).await;
-    found.map(Iterator::collect).map_err(|e: io::Error| DeliveryError::Resolve {
-        host: host.to_owned(),
-        reason: strip_os_error_codes(&e.to_string()),
-    })
-}
-
-async fn exchange(
-    url: &HttpUrl,
-    stream: BoxStream,
-    request: Request<Full<Bytes>>,
-) -> Result<Vec<u8>, Setback> {
-    let lost = |e: hyper::Error| DeliveryError::Answer { server: url.to_string(), reason: e.to_string() };
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(lost)?;
-    let exchange = async {
-        let response = sender.send_request(request).await.map_err(lost)?;
         let status = response.status();
         if !status.is_success() {
             let rest =
                 if status == StatusCode::GONE { Some(MAX_REST) } else { retry_after(response.headers()) };
-            let error = DeliveryError::Refused { server: url.to_string(), status };
+            let error = DeliveryError::Refused { server: server(), status };
             return Err(Setback { error, rest: rest.unwrap_or_default().min(MAX_REST) });
         }
         // A receiver that dies while it answers may also have lost the notification.
         let (mut body, mut read) = (response.into_body(), Vec::new());
         while let Some(frame) = body.frame().await {
-            read.extend_from_slice(&frame.map_err(lost)?.into_data().unwrap_or_default());
+            read.extend_from_slice(&frame.map_err(|e| lost(e.to_string()))?.into_data().unwrap_or_default());
             if read.len() > MAX_ANSWER {
                 break;
             }
         }
         Ok(read)
-    };
-    // The connection must be polled while the exchange waits. The end of the connection is not an error.
-    tokio::pin!(exchange, connection);
-    tokio::select! {
-        done = &mut exchange => done,
-        _ = &mut connection => exchange.await,
     }
 }
 

@@ -8,14 +8,6 @@ use http::StatusCode;
 /// could repeat them.
 #[derive(Debug, thiserror::Error)]
 pub enum DeliveryError {
-    /// The host name has no address now.
-    #[error("can't find the address of {host}: {reason}")]
-    Resolve {
-        /// The host name.
-        host: String,
-        /// The error of the resolver.
-        reason: String,
-    },
     /// The CA certificates can't be used.
     #[error("can't check the certificate of {server}: {reason}")]
     Certificates {

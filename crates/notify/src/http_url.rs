@@ -12,9 +12,6 @@ pub struct HttpUrl {
     pub(crate) tls: bool,
     /// Host and port, as the URL has them.
     pub(crate) authority: String,
-    /// The host name or address, without brackets.
-    pub(crate) host: String,
-    pub(crate) port: u16,
     /// Path and query.
     pub(crate) path: String,
 }
@@ -37,7 +34,7 @@ impl HttpUrl {
         let usable = |a: &&Authority| !a.as_str().is_empty() && !a.as_str().contains('@');
         let authority = uri.authority().filter(usable).ok_or(InvalidUrl)?;
         let has_port = authority.as_str().len() > authority.host().len();
-        let host = authority.host().trim_matches(['[', ']']).to_owned();
+        let host = authority.host().trim_matches(['[', ']']);
         let tls = match uri.scheme_str() {
             Some("https") => true,
             Some("http") if host.parse::<IpAddr>().is_ok() => false,
@@ -49,8 +46,6 @@ impl HttpUrl {
         Ok(Self {
             tls,
             authority: authority.to_string(),
-            host,
-            port: authority.port_u16().unwrap_or(if tls { 443 } else { 80 }),
             path: uri.path_and_query().map_or("/", |p| p.as_str()).to_owned(),
         })
     }
@@ -111,7 +106,7 @@ mod tests {
             assert_eq!(HttpUrl::parse(bad), Err(InvalidUrl), "{bad}");
         }
         let url = HttpUrl::parse("http://[fd00::9]").unwrap();
-        assert_eq!((url.host.as_str(), url.port, url.path.as_str()), ("fd00::9", 80, "/"));
+        assert_eq!((url.authority.as_str(), url.path.as_str()), ("[fd00::9]", "/"));
     }
 
     #[test]

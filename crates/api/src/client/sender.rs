@@ -1,20 +1,17 @@
 //! Sends one request to one server.
 
+use std::error::Error;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{HeaderValue, Method, StatusCode, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
-use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
-use tokio::time::timeout;
-use tokio_rustls::TlsConnector;
-use trine_platform::{BoxStream, Network};
+use hyper_util::client::legacy::{self, connect::capture_connection};
+use tokio::time::{sleep, timeout};
+use trine_egress::{HttpClient, HttpDialer, ProxyRules};
+use trine_platform::Network;
 
 use super::error::ClientError;
 use crate::inputs::ACTOR_HEADER;
@@ -36,8 +33,8 @@ pub(super) struct RequestSender {
 pub(super) struct Server {
     pub(super) url: String,
     authority: String,
-    host: String,
-    port: u16,
+    /// The URL with its port.
+    origin: String,
     pub(super) tls: bool,
 }
 
@@ -60,50 +57,9 @@ impl RequestSender {
         body: Bytes,
         deadline: Duration,
     ) -> SendOutcome {
-        let stream = match timeout(CONNECT_TIMEOUT, self.connect(server)).await {
-            Ok(Ok(stream)) => stream,
-            Ok(Err(e)) if is_not_tls(&e) => return SendOutcome::NotSent(USE_HTTP_HINT.to_owned()),
-            Ok(Err(e)) => return SendOutcome::NotSent(bad_certificate(&e).unwrap_or_else(|| os_message(&e))),
-            Err(_) => return SendOutcome::NotSent("it does not answer".to_owned()),
-        };
-        match timeout(deadline, self.exchange(stream, server, method, path, body)).await {
-            Ok(Ok((status, body))) => SendOutcome::Response(status, body),
-            Ok(Err(outcome)) => outcome,
-            Err(_) => SendOutcome::NoResponse(format!("no answer within {} s", deadline.as_secs())),
-        }
-    }
-
-    async fn connect(&self, server: &Server) -> io::Result<BoxStream> {
-        let tcp: BoxStream = match &self.network {
-            Some(network) => {
-                let address = server.host.parse().map_err(io::Error::other)?;
-                network.connect(SocketAddr::new(address, server.port)).await?
-            }
-            None => {
-                let tcp = TcpStream::connect((server.host.as_str(), server.port)).await?;
-                tcp.set_nodelay(true)?;
-                Box::new(tcp)
-            }
-        };
-        let Some(tls) = self.tls.as_ref().filter(|_| server.tls) else { return Ok(tcp) };
-        let name = ServerName::try_from(server.host.clone()).map_err(io::Error::other)?;
-        Ok(Box::new(TlsConnector::from(Arc::clone(tls)).connect(name, tcp).await?))
-    }
-
-    async fn exchange(
-        &self,
-        stream: BoxStream,
-        server: &Server,
-        method: Method,
-        path: &str,
-        body: Bytes,
-    ) -> Result<(StatusCode, Bytes), SendOutcome> {
-        let (mut sender, connection) = http1::handshake(TokioIo::new(stream))
-            .await
-            .map_err(|e| SendOutcome::NoResponse(format!("it does not speak HTTP: {e}")))?;
         let mut request = http::Request::builder()
             .method(method)
-            .uri(path)
+            .uri(format!("{}{path}", server.origin))
             .header(header::HOST, &server.authority)
             .header(header::CONTENT_TYPE, "application/json")
             .header(header::CONNECTION, "close");
@@ -113,36 +69,64 @@ impl RequestSender {
         if let Some(user) = self.user.as_ref().and_then(|u| HeaderValue::from_bytes(u.as_bytes()).ok()) {
             request = request.header(ACTOR_HEADER, user);
         }
-        let request = request.body(Full::new(body)).map_err(|e| SendOutcome::NotSent(e.to_string()))?;
-        let exchange = async {
-            let response = sender.send_request(request).await.map_err(|e| match e.is_parse() {
-                // The server did not understand the request.
-                true if !server.tls => SendOutcome::NotSent(USE_HTTPS_HINT.to_owned()),
-                _ => SendOutcome::NoResponse(format!("the connection was lost: {e}")),
-            })?;
-            let status = response.status();
-            let body = Limited::new(response.into_body(), MAX_RESPONSE_BYTES).collect().await;
-            let body = body.map_err(|e| SendOutcome::NoResponse(format!("the answer is incomplete: {e}")))?;
-            Ok((status, body.to_bytes()))
+        let mut request = match request.body(Full::new(body)) {
+            Ok(request) => request,
+            Err(e) => return SendOutcome::NotSent(e.to_string()),
         };
-        // The connection must be polled while the exchange waits. The end of the connection is not an error.
-        tokio::pin!(exchange, connection);
+        let mut connection = capture_connection(&mut request);
+        let late = async {
+            drop(timeout(CONNECT_TIMEOUT, connection.wait_for_connection_metadata()).await);
+            if connection.connection_metadata().is_none() {
+                return SendOutcome::NotSent(SILENT.to_owned());
+            }
+            sleep(deadline).await;
+            SendOutcome::NoResponse(format!("no answer within {} s", deadline.as_secs()))
+        };
+        // Nodes are always reached directly.
+        let (network, proxies, tls) = (self.network.clone(), ProxyRules::default(), self.tls.clone());
+        let client =
+            HttpClient::new(HttpDialer { network, proxies, tls, connect_timeout: CONNECT_TIMEOUT }, None);
+        let exchange = async {
+            let (head, body) = match client.send(request).await {
+                Ok(response) => response.into_parts(),
+                Err(e) => return failure(&e, server),
+            };
+            match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
+                Ok(body) => SendOutcome::Response(head.status, body.to_bytes()),
+                Err(e) => SendOutcome::NoResponse(format!("the answer is incomplete: {e}")),
+            }
+        };
         tokio::select! {
-            done = &mut exchange => done,
-            _ = &mut connection => exchange.await,
+            biased;
+            outcome = exchange => outcome,
+            outcome = late => outcome,
         }
     }
+}
+
+fn failure(error: &legacy::Error, server: &Server) -> SendOutcome {
+    let cause = error.source().unwrap_or(error);
+    if !error.is_connect() {
+        return match cause.downcast_ref().is_some_and(hyper::Error::is_parse) {
+            // The server did not understand the request.
+            true if !server.tls => SendOutcome::NotSent(USE_HTTPS_HINT.to_owned()),
+            _ => SendOutcome::NoResponse(format!("the connection was lost: {cause}")),
+        };
+    }
+    let causes = std::iter::successors(Some(cause), |&cause| cause.source());
+    SendOutcome::NotSent(match causes.filter_map(|cause| cause.downcast_ref::<io::Error>()).last() {
+        Some(e) if e.kind() == io::ErrorKind::TimedOut => SILENT.to_owned(),
+        Some(e) if is_not_tls(e) => USE_HTTP_HINT.to_owned(),
+        Some(e) => bad_certificate(e).unwrap_or_else(|| os_message(e)),
+        None => cause.to_string(),
+    })
 }
 
 impl Server {
     pub(super) fn parse(url: &str) -> Result<Self, ClientError> {
         let bad = || ClientError::InvalidUrl { url: url.to_owned() };
         let uri: Uri = url.parse().map_err(|_| bad())?;
-        let tls = match uri.scheme_str() {
-            Some("http") => false,
-            Some("https") => true,
-            _ => return Err(bad()),
-        };
+        let scheme = uri.scheme_str().filter(|scheme| ["http", "https"].contains(scheme)).ok_or_else(bad)?;
         let authority = uri.authority().ok_or_else(bad)?;
         if !matches!(uri.path(), "" | "/") || uri.query().is_some() || authority.as_str().contains('@') {
             return Err(bad());
@@ -150,12 +134,13 @@ impl Server {
         Ok(Self {
             url: url.trim_end_matches('/').to_owned(),
             authority: authority.to_string(),
-            host: authority.host().trim_matches(['[', ']']).to_owned(),
-            port: authority.port_u16().unwrap_or(6400),
-            tls,
+            origin: format!("{scheme}://{}:{}", authority.host(), authority.port_u16().unwrap_or(6400)),
+            tls: scheme == "https",
         })
     }
 }
+
+const SILENT: &str = "it does not answer";
 
 /// The hint for a server that uses plain HTTP.
 const USE_HTTP_HINT: &str = "it does not use TLS: use http://, as for every cluster of `trine local`";

@@ -1,9 +1,9 @@
 //! The HTTP client for object stores. It consists of the libraries that the agent contains anyway.
 
-mod dialer;
 mod stalls;
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -11,10 +11,6 @@ use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http_body_util::BodyExt;
-use hyper::header::PROXY_AUTHORIZATION;
-use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::{TokioExecutor, TokioTimer};
 use md5::{Digest as _, Md5};
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
@@ -22,13 +18,14 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use rustls::ClientConfig;
 use tokio::time::{Instant, sleep, timeout};
-use trine_egress::{ProxyRules, machine_certificates, read_certificates, trusting};
+use trine_egress::{HttpDialer, ProxyRules, machine_certificates, read_certificates, trusting};
 
-use self::dialer::Dialer;
 use self::stalls::{Progress, Upload};
 
 /// The pause between two attempts during an outage.
 const OUTAGE_PAUSE: Duration = Duration::from_secs(1);
+/// How long opening a connection may take.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a request may take. The largest object has about 9 MiB, so 80 KB a second are enough.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long an unused connection is kept. S3 closes such a connection after about 20 s.
@@ -37,12 +34,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 /// The header with the checksum of an upload to S3.
 const S3_CHECKSUM: &str = "x-amz-checksum-sha256";
 
-type Connections = Client<HttpsConnector<Dialer>, Upload>;
+type Connections = trine_egress::HttpClient<Upload>;
 
 /// Creates the HTTP clients of a bucket.
 #[derive(Debug)]
 pub(super) struct HyperConnector {
-    tls: ClientConfig,
+    tls: Arc<ClientConfig>,
     patience: Duration,
 }
 
@@ -54,7 +51,7 @@ impl HyperConnector {
         if let Some(path) = ca_file {
             certificates.extend(read_certificates(path.as_ref())?);
         }
-        Ok(Self { tls: trusting(certificates)?, patience })
+        Ok(Self { tls: Arc::new(trusting(certificates)?), patience })
     }
 }
 
@@ -64,18 +61,11 @@ impl HttpConnector for HyperConnector {
         if let Some(url) = options.get_config_value(&ClientConfigKey::ProxyUrl) {
             (proxies.http, proxies.https) = (Some(url.clone()), Some(url));
         }
-        let dialer = Dialer(proxies);
-        let connector = HttpsConnectorBuilder::new()
-            .with_tls_config(self.tls.clone())
-            .https_or_http()
-            .enable_http1()
-            .wrap_connector(dialer.clone());
-        let mut builder = Client::builder(TokioExecutor::new());
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE_TIMEOUT);
+        let tls = Some(Arc::clone(&self.tls));
+        let dialer = HttpDialer { network: None, proxies, tls, connect_timeout: CONNECT_TIMEOUT };
         Ok(HttpClient::new(HyperService {
-            pooled: builder.build(connector.clone()),
-            fresh: builder.pool_max_idle_per_host(0).build(connector),
-            dialer,
+            pooled: Connections::new(dialer.clone(), Some(IDLE_TIMEOUT)),
+            fresh: Connections::new(dialer, None),
             patience: self.patience,
             has_worked: AtomicBool::new(false),
             needs_md5: AtomicBool::new(false),
@@ -88,7 +78,6 @@ struct HyperService {
     pooled: Connections,
     /// Opens a connection for each request. What has broken one connection may have broken the whole pool.
     fresh: Connections,
-    dialer: Dialer,
     patience: Duration,
     /// Whether the server has answered since the patience last ran out. A wrong address is no outage.
     has_worked: AtomicBool,
@@ -127,10 +116,7 @@ async fn with_md5(mut request: HttpRequest) -> Result<HttpRequest, HttpError> {
 }
 
 impl HyperService {
-    async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        if let Some(login) = self.dialer.forwarder(request.uri()).and_then(|proxy| proxy.authorization) {
-            request.headers_mut().insert(PROXY_AUTHORIZATION, login);
-        }
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let begun = Instant::now();
         loop {
             let answer = self.send_past_stalls(&request).await;
@@ -169,7 +155,7 @@ async fn exchange(
 ) -> Result<HttpResponse, HttpError> {
     let rest = request.body().clone().collect().await?.to_bytes();
     let request = request.clone().map(|_| Upload { rest, progress: progress.clone() });
-    let response = connections.request(request).await.map_err(|error| {
+    let response = connections.send(request).await.map_err(|error| {
         let kind = if error.is_connect() { HttpErrorKind::Connect } else { HttpErrorKind::Request };
         HttpError::new(kind, error)
     })?;
