@@ -11,7 +11,8 @@ pub(super) struct DialectInfo {
     /// The server's section in the settings file.
     pub(super) section: &'static str,
     /// The first statement of each of the agent's connections. It replaces what the user has set for all
-    /// sessions, so that no time limit ends the agent's statements.
+    /// sessions, so that no time limit ends the agent's statements. A server may ignore the character set of
+    /// the handshake, and in GBK or Shift JIS a character can swallow the backslash that escapes another.
     pub(super) session: &'static str,
     pub(super) start_receiver: &'static str,
     pub(super) stop_receiver: &'static str,

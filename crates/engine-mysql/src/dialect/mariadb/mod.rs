@@ -29,7 +29,8 @@ pub(super) const DIALECT_INFO: DialectInfo = DialectInfo {
     kind: "mariadb",
     section: "mariadbd",
     session: "set session wait_timeout = 31536000, lock_wait_timeout = 31536000, max_statement_time = 0, \
-        sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_CREATE_USER', autocommit = 1",
+        sql_mode = 'STRICT_ALL_TABLES,NO_AUTO_CREATE_USER', autocommit = 1, \
+        character_set_client = utf8mb4, character_set_results = utf8mb4",
     start_receiver: "start slave io_thread",
     stop_receiver: "stop slave io_thread",
     start_applier: "start slave sql_thread",

@@ -8,6 +8,21 @@ use super::on_both;
 
 on_both!(events_triggers_and_functions_work_on_the_primary);
 
+/// MySQL 8.4 no longer lets a server ignore the character set of the handshake.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mariadb_takes_no_name_for_sql_if_it_forces_its_character_set() {
+    let cluster = Cluster::new(trine_engine::mysql::Dialect::MariaDb);
+    let mut config = cluster.config("n1");
+    config.parameters.insert("character_set_server".into(), "gbk".into());
+    config.parameters.insert("character_set_client_handshake".into(), "OFF".into());
+    let node = cluster.primary(config).await;
+    let mut app = node.session("app", APP_PASSWORD).await.unwrap();
+    app.run("set names utf8mb4").await;
+    app.run(r"create event app.`中\'` on schedule every 1 day disable do select 1").await;
+    let recorded = "select count(*) from trine.event where hex(name) = 'E4B8AD5C27'";
+    wait_until("the event is recorded", || async { node.root().await.value(recorded).await == "1" }).await;
+}
+
 async fn events_triggers_and_functions_work_on_the_primary(cluster: Cluster) {
     let mut config = cluster.config("n1");
     config.parameters.insert("event_scheduler".into(), "ON".into());
