@@ -99,8 +99,9 @@ impl Mysql {
                  from mysql.user where true"
             }
         };
-        let hex = |name: &[u8]| name.iter().map(|byte| format!("{byte:02X}")).collect::<String>();
-        let only = user.map(|name| format!(" and hex(user) in ('{}', '')", hex(name))).unwrap_or_default();
+        let only = user
+            .map(|name| format!(" and hex(user) in ('{}', '')", hex::encode_upper(name)))
+            .unwrap_or_default();
         let rows =
             self.query_for_client("list its accounts", &format!("select user, host, {source}{only}")).await?;
         let rules = rows.iter().map(|row| AccountRule {

@@ -11,7 +11,7 @@ impl Mysql {
     pub(crate) async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
         const ACTION: &str = "end a session for a client";
         let KillRequest { session: id, user, only_query } = request;
-        let user: String = user.bytes().map(|byte| format!("{byte:02X}")).collect();
+        let user = hex::encode_upper(user);
         let target = match id {
             0 => "(select null as user) nobody".to_owned(),
             _ => format!("{} where id = {id}", self.info().process_list),

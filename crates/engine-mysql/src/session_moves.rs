@@ -32,7 +32,7 @@ impl Mysql {
             Dialect::MariaDb => "priv, '' from mysql.global_priv",
             Dialect::MySql => "authentication_string, user_attributes from mysql.user",
         };
-        let name: String = user.bytes().map(|byte| format!("{byte:02X}")).collect();
+        let name = hex::encode_upper(user);
         let mut session = self.session().await?;
         let asked = format!("select {source} where hex(user) = '{name}'");
         let rows = session.rows("report the password hashes of a user", &asked).await?;

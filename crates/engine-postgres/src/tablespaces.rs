@@ -252,9 +252,7 @@ pub(super) fn links(copy: &Path) -> Result<Vec<PathBuf>, EngineError> {
 /// Parses a line in the list of the primary's tablespaces, such as `16384|2f6d6e74`.
 fn parse_tablespace(line: &str) -> Option<(&str, String)> {
     let (name, place) = line.trim().split_once('|')?;
-    let digits = |at: usize| u8::from_str_radix(place.get(at..at + 2)?, 16).ok();
-    let bytes = (0..place.len()).step_by(2).map(digits).collect::<Option<Vec<u8>>>()?;
-    let path = String::from_utf8(bytes).ok()?;
+    let path = String::from_utf8(hex::decode(place).ok()?).ok()?;
     let is_number = !name.is_empty() && name.bytes().all(|b| b.is_ascii_digit());
     (is_number && path.starts_with('/')).then_some((name, path))
 }

@@ -1,6 +1,6 @@
 //! The keys of a store, and the encryption of objects.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::str::FromStr;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -74,10 +74,8 @@ impl Key {
 
     fn parse(line: &str) -> Option<Self> {
         let (id, digits) = line.split_once(' ')?;
-        let digits = digits.trim();
-        let byte = |at: usize| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
-        let bytes: Vec<u8> = (0..digits.len()).step_by(2).map(byte).collect::<Option<_>>()?;
-        Some(Self(bytes.try_into().ok()?)).filter(|key| hex(&key.id()).eq_ignore_ascii_case(id))
+        let bytes = hex::decode(digits.trim()).ok()?;
+        Some(Self(bytes.try_into().ok()?)).filter(|key| hex::encode(key.id()).eq_ignore_ascii_case(id))
     }
 }
 
@@ -104,7 +102,7 @@ impl Keyring {
     pub fn to_file(&self) -> String {
         let binding = self.binding.as_ref().map(|place| format!("{BOUND_TO}{place}\n")).unwrap_or_default();
         self.keys().fold(format!("{KEY_FILE_HEADER}{binding}"), |text, key| {
-            format!("{text}{} {}\n", hex(&key.id()), hex(&key.0))
+            format!("{text}{} {}\n", hex::encode(key.id()), hex::encode(key.0))
         })
     }
 
@@ -125,20 +123,20 @@ impl Keyring {
     /// The id of the key that encrypts new objects. An id is not secret.
     #[must_use]
     pub fn current_id(&self) -> String {
-        hex(&self.current.id())
+        hex::encode(self.current.id())
     }
 
     /// The HMAC of a text that is not encrypted, in hexadecimal digits. `None`: the key `id` is missing.
     pub(crate) fn sign(&self, id: &str, text: &[u8]) -> Option<String> {
-        let key = self.keys().find(|key| hex(&key.id()) == id)?;
+        let key = self.keys().find(|key| hex::encode(key.id()) == id)?;
         let secret = Salt::new(HKDF_SHA256, &[]).extract(&key.0);
         let key = hmac::Key::from(secret.expand(&[b"trine signature"], hmac::HMAC_SHA256).ok()?);
-        Some(hex(hmac::sign(&key, text).as_ref()))
+        Some(hex::encode(hmac::sign(&key, text).as_ref()))
     }
 
     /// The same keys, of which `id` encrypts.
     pub(crate) fn encrypting_with(&self, id: &str) -> Self {
-        let current = self.keys().find(|key| hex(&key.id()) == id).unwrap_or(&self.current).clone();
+        let current = self.keys().find(|key| hex::encode(key.id()) == id).unwrap_or(&self.current).clone();
         Self { older: self.keys().cloned().collect(), current, binding: None }
     }
 
@@ -173,7 +171,7 @@ impl Keyring {
         let (header, body) = object.split_at_checked(HEADER_BYTES).ok_or_else(not_ours)?;
         let (id, salt) = header.strip_prefix(MAGIC).ok_or_else(not_ours)?.split_at(ID_BYTES);
         let key = self.keys().find(|key| key.id() == id);
-        let key = key.ok_or_else(|| StoreError::WrongKey { name: name.to_owned(), id: hex(id) })?;
+        let key = key.ok_or_else(|| StoreError::WrongKey { name: name.to_owned(), id: hex::encode(id) })?;
         let mut body = body.to_vec();
         let opened =
             key.for_object(salt).and_then(|k| k.open_in_place(only_nonce(), Aad::from(name), &mut body));
@@ -222,14 +220,7 @@ fn fill_random(bytes: &mut [u8]) -> Result<(), StoreError> {
 pub(crate) fn random_hex(count: usize) -> Result<String, StoreError> {
     let mut bytes = vec![0; count];
     fill_random(&mut bytes)?;
-    Ok(hex(&bytes))
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

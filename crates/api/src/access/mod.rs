@@ -297,12 +297,6 @@ pub(crate) fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
     headers.get(header::AUTHORIZATION)?.as_bytes().strip_prefix(b"Bearer ")
 }
 
-/// Compares two byte strings. The time does not depend on how many bytes are equal.
-fn constant_time_eq(a: &[u8], b: &[u8]) -> bool {
-    let differ = a.iter().zip(b).fold(0_u8, |d, (x, y)| std::hint::black_box(d | (x ^ y)));
-    differ == 0 && a.len() == b.len()
-}
-
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }

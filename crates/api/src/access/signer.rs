@@ -3,8 +3,7 @@
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
-
-use super::constant_time_eq;
+use subtle::ConstantTimeEq;
 
 /// How many bytes of the HMAC a signature has. Nobody can guess half of an HMAC either (RFC 2104), and so a
 /// login link fits into one line of a terminal.
@@ -30,7 +29,7 @@ impl Signer {
     /// Returns the text without its signature. `None`: the signature is wrong.
     pub(super) fn open<'a>(&self, purpose: &str, sealed: &'a str) -> Option<&'a str> {
         let (text, signature) = sealed.rsplit_once('.')?;
-        constant_time_eq(signature.as_bytes(), self.signature(purpose, text).as_bytes()).then_some(text)
+        bool::from(signature.as_bytes().ct_eq(self.signature(purpose, text).as_bytes())).then_some(text)
     }
 
     fn signature(&self, purpose: &str, text: &str) -> String {

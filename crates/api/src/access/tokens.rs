@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use subtle::ConstantTimeEq;
 use trine_platform::Clock;
 
+use super::replica_token;
 use super::signer::Signer;
 use super::token_record::{TokenRecord, hash};
-use super::{constant_time_eq, replica_token};
 use crate::{Control, ServerConfig, TokenRole, TokenView};
 
 /// Ends the token's name in a session or a login code.
@@ -60,7 +61,7 @@ impl Tokens {
     }
 
     pub(super) fn holder_of(&self, shown: &[u8]) -> Option<Holder> {
-        if constant_time_eq(shown, self.cluster_token().as_bytes()) {
+        if shown.ct_eq(self.cluster_token().as_bytes()).into() {
             return Some(Holder::Cluster);
         }
         // The time that a comparison of hashes takes says nothing about a token.
@@ -81,7 +82,7 @@ impl Tokens {
 
     pub(crate) fn is_replica_token(&self, shown: &[u8]) -> bool {
         let former = Some(hash(shown));
-        constant_time_eq(shown, self.replica_token().as_bytes())
+        shown.ct_eq(self.replica_token().as_bytes()).into()
             || self.find_valid(|record| record.replica_hash == former).is_some()
     }
 

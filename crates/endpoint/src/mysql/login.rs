@@ -57,8 +57,7 @@ impl LoginSecret {
         let Self::Scramble { nonce, answer } = self else { return None };
         candidates.iter().find_map(|candidate| match candidate.split_at_checked(1)? {
             ("*", digits) => {
-                let byte = |at: usize| u8::from_str_radix(digits.get(2 * at..2 * at + 2)?, 16).ok();
-                let stored: Vec<u8> = (0..20).map(byte).collect::<Option<_>>()?;
+                let stored = hex::decode(digits.get(..40)?).ok()?;
                 let first = xor(answer, &hash(&SHA1, &[nonce, &stored]));
                 (hash(&SHA1, &[&first]) == stored).then_some(Self::Native(first))
             }

@@ -96,9 +96,7 @@ pub(super) fn in_utf8(expression: &str) -> String {
 }
 
 fn string(charset: &str, bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-    let digits: String = digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect();
-    format!("_{charset} x'{digits}'")
+    format!("_{charset} x'{}'", hex::encode(bytes))
 }
 
 /// A number or a keyword. In UTF-16 and UTF-32, it has zero bytes between its characters.

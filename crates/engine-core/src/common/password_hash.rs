@@ -14,8 +14,7 @@ pub fn scram(password: &str) -> String {
 #[must_use]
 pub fn native(password: &str) -> String {
     let sha1 = |bytes: &[u8]| digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes);
-    let hash = sha1(sha1(password.as_bytes()).as_ref());
-    hash.as_ref().iter().fold("*".to_owned(), |text, byte| format!("{text}{byte:02X}"))
+    format!("*{}", hex::encode_upper(sha1(sha1(password.as_bytes()).as_ref())))
 }
 
 /// MySQL's `caching_sha2_password`, with a random salt.

@@ -26,7 +26,7 @@ pub mod mysql {
     /// Writes a text so that it means the same in any `sql_mode` and character set. This is an expression, so
     /// the grammar refuses it as a comment or a password.
     pub fn hex_literal(text: &str) -> String {
-        format!("_utf8mb4 x'{}'", text.bytes().map(|byte| format!("{byte:02x}")).collect::<String>())
+        format!("_utf8mb4 x'{}'", hex::encode(text))
     }
 
     #[test]

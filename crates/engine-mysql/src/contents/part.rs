@@ -192,7 +192,6 @@ fn sql_literal(kind: &KeyType, value: &[u8]) -> String {
     let only = |allowed: &dyn Fn(char) -> bool| -> String {
         value.iter().map(|b| char::from(*b)).filter(|c| allowed(*c)).collect()
     };
-    let hex = || value.iter().map(|b| format!("{b:02x}")).collect::<String>();
     match kind {
         KeyType::Number => {
             let sign = if value.first() == Some(&b'-') { "-" } else { "" };
@@ -200,10 +199,10 @@ fn sql_literal(kind: &KeyType, value: &[u8]) -> String {
         }
         KeyType::Word => format!("'{}'", only(&|c| c.is_ascii_alphanumeric() || "-.: ".contains(c))),
         KeyType::Nullable(kind) | KeyType::Descending(kind) => sql_literal(kind, value),
-        KeyType::Bytes => format!("x'{}'", hex()),
+        KeyType::Bytes => format!("x'{}'", hex::encode(value)),
         KeyType::Text(set) => {
             let set: String = set.chars().filter(char::is_ascii_alphanumeric).collect();
-            format!("_{set} x'{}'", hex())
+            format!("_{set} x'{}'", hex::encode(value))
         }
     }
 }
