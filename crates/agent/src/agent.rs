@@ -37,10 +37,9 @@ use crate::incarnation::{IncarnationSwitch, NodeLock, SwitchError};
 use crate::lease::{fence_when_lost, start_lease_tasks};
 use crate::node::Host;
 use crate::node::{
-    Administering, Availability, ClusterView, Configuring, Connections, DrillStore, EventLog, Fencing,
-    Investigation, LocalVoter, LogWitness, Measuring, Node, Notifier, Observation, ReconcilerState,
-    ReplicaRegistry, Replication, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
-    Ticks, Trimming, Upgrades, Verifying,
+    Availability, ClusterView, DrillStore, EventLog, Investigation, LocalVoter, LogWitness, Node, Notifier,
+    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, StoreClaim, StoreState, TaskMetrics,
+    Ticks, Upgrades,
 };
 use crate::notifications::run_notifications;
 use crate::observe::{
@@ -104,7 +103,7 @@ pub type OpenEngine = fn(&Config, &Secrets, Arc<dyn Clock>) -> Result<Arc<dyn En
 ///
 /// # Errors
 /// [`AgentError`] says why the agent could not start, or which of its tasks ended.
-pub fn run_with(
+pub fn run(
     open_engine: OpenEngine,
     config: Config,
     heartbeat: Handle,
@@ -191,35 +190,12 @@ fn relay_threads() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get).min(16)
 }
 
-/// Runs a node on a real or simulated machine until `shutdown` is cancelled.
+/// Runs a node on a simulated machine until `shutdown` is cancelled. Without the box, an optimized simulation
+/// would compile the whole agent again.
 ///
 /// # Errors
-/// [`AgentError`] says why the agent could not start, or which of its tasks ended.
-pub async fn start(
-    config: Config,
-    secrets: Secrets,
-    machine: Machine,
-    shutdown: CancellationToken,
-) -> Result<(), AgentError> {
-    start_with_host(config, secrets, machine, Arc::new(ThisHost), shutdown).await
-}
-
-/// Like [`start`], with other programs and volumes than those of this machine.
-///
-/// # Errors
-/// As for [`start`].
-pub async fn start_with_host(
-    config: Config,
-    secrets: Secrets,
-    machine: Machine,
-    host: Arc<dyn Host>,
-    shutdown: CancellationToken,
-) -> Result<(), AgentError> {
-    start_boxed(config, secrets, machine, host, shutdown).await
-}
-
-/// Without the box, an optimized simulation would compile the whole agent again.
-fn start_boxed(
+/// As for [`run`].
+pub fn start(
     config: Config,
     secrets: Secrets,
     machine: Machine,
@@ -241,9 +217,8 @@ async fn start_on(
     let Machine { clock, network, disk, engine, relays, api, client_ports, peer_port, .. } = machine;
     let Machine { heartbeat, host_root, claim, .. } = machine;
     let (config, specification) = with_stored_specification(config, &*disk)?;
-    let configuring = Configuring::of(engine.clone());
-    let rotating = crate::node::Rotating::of(engine.clone());
-    let rotation = open_rotation(&config, &secrets, &rotating)?;
+    let parts = engine.clone().optional_parts();
+    let rotation = open_rotation(&config, &secrets, &*engine)?;
     let identity = identity(&config)?;
     // Everything that can fail because of a wrong configuration comes before the database is touched.
     let notifier = Notifier::new(config.notification_targets(&secrets)?, clock.clone(), network.clone());
@@ -253,8 +228,13 @@ async fn start_on(
     let pending_reform = pending_reform(&*disk)?;
     let awaits_new_vote = awaits_new_vote(&*disk)?;
     let is_seed = config.seed_marker().exists();
-    if pending_reform.is_none() && is_seed && missing.is_none() && !config.data_dir().exists() {
-        engine.validate_settings().await?;
+    if pending_reform.is_none()
+        && is_seed
+        && missing.is_none()
+        && !config.data_dir().exists()
+        && let Some(parameters) = &parts.parameters
+    {
+        parameters.validate_settings().await?;
     }
     let start_mode = match (&pending_reform, is_seed) {
         (Some(_), _) => StartMode::ForceCreate,
@@ -295,9 +275,14 @@ async fn start_on(
     let node = Arc::new(Node {
         reports: ReportStore::new(config.node.clone(), clock.clone()),
         ticks: Ticks::start(clock.wall()),
-        fencing: Fencing::of(engine.clone()),
-        connections: Connections::of(engine.clone()),
-        administering: Arc::new(Administering::of(engine.clone()).into()),
+        fencing: engine.clone(),
+        connections: engine.clone(),
+        diagnostics: engine.clone(),
+        parameters: parts.parameters,
+        accounts: parts.accounts,
+        sessions: parts.sessions,
+        switchover: parts.switchover,
+        account_lock: Arc::default(),
         voter,
         events,
         drills: DrillStore::open(disk.clone()),
@@ -307,7 +292,7 @@ async fn start_on(
         drill_work: crate::node::DrillWork::default(),
         comparisons: crate::node::Comparisons::default(),
         operations: crate::node::OperationState {
-            upgrades: Upgrades::open(&*engine, &*disk, host_root.is_some(), clock.wall_ms())?,
+            upgrades: Upgrades::open(parts.major_upgrade, &*disk, host_root.is_some(), clock.wall_ms())?,
             ..Default::default()
         },
         lease: watch::channel(None).0,
@@ -335,10 +320,10 @@ async fn start_on(
         secrets: watch::Sender::new(Arc::new(secrets)),
         core: Arc::new(crate::node::Core {
             floor: crate::node::Saved::floor(disk.clone()),
-            barriers: crate::node::Barriers::of(engine.clone()),
+            barriers: engine.clone(),
             problems: watch::Sender::default(),
             clock: clock.clone(),
-            engine: Observation::of(engine.clone()),
+            engine: engine.clone(),
             consensus: raft.clone(),
             peers,
             serving,
@@ -399,30 +384,34 @@ async fn start_on(
     task("files", Box::pin(run_file_comparison(node.clone())));
     task("room", Box::pin(run_disk_space_monitor(node.clone(), disk.clone())));
     task("disks", Box::pin(never_ends(crate::observe::watch_disks(node.clone()))));
-    task("log", Box::pin(run_log_trimmer(node.clone(), Trimming::of(engine.clone()))));
+    if let Some(retention) = parts.log_retention {
+        task("log", Box::pin(run_log_trimmer(node.clone(), retention)));
+    }
     task("events", Box::pin(run_event_writer(node.clone())));
     task("kept", Box::pin(run_kept_data_cleanup(node.clone(), disk.clone())));
-    task("reconciler", Box::pin(run_reconciler(node.clone(), Replication::of(engine.clone()))));
+    task("reconciler", Box::pin(run_reconciler(node.clone(), engine.clone())));
     task("looking", Box::pin(run_inspector(node.clone())));
     task("witness", Box::pin(crate::observe::run_witness(node.clone())));
     task("reaching", Box::pin(run_reachability_checks(node.clone(), network.clone())));
     task("reporting", Box::pin(run_reporter(node.clone())));
     task("controller", Box::pin(run_controller(node.clone())));
-    task("sizing", Box::pin(crate::sizing::run_sizing(node.clone(), configuring.clone(), disk.clone())));
-    task("loading", Box::pin(run_loader(node.clone(), configuring, disk.clone(), specification)));
+    task("sizing", Box::pin(crate::sizing::run_sizing(node.clone(), disk.clone())));
+    task("loading", Box::pin(run_loader(node.clone(), disk.clone(), specification)));
     task("operations", Box::pin(effects::driver(&node).run()));
     task("replacement", Box::pin(run_volume_replacement(node.clone())));
     task("alarms", Box::pin(run_trouble_monitor(node.clone())));
     task("slowness", Box::pin(crate::slowness::run_slowness(node.clone(), host_root.is_some())));
-    task("rotation", Box::pin(run_rotation(node.clone(), rotating, disk.clone())));
+    task("rotation", Box::pin(run_rotation(node.clone(), engine.clone(), disk.clone())));
     task("restraints", Box::pin(run_restraints(node.clone())));
     task("moves", Box::pin(crate::operator::run_move_events(node.clone())));
     task("routes", Box::pin(run_router(node.clone())));
-    let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
-    task("extensions", Box::pin(run_extension_list(Administering::of(engine.clone()), configs, inspections)));
+    if let Some(accounts) = node.accounts.clone() {
+        let (configs, inspections) = (node.configs.subscribe(), node.inspection.subscribe());
+        task("extensions", Box::pin(run_extension_list(accounts, configs, inspections)));
+    }
     task("accounts", Box::pin(crate::applications::run_account_check(node.clone())));
     task("upgrades", Box::pin(run_upgrades(node.clone(), disk.clone())));
-    task("verifying", Box::pin(run_verifier(node.clone(), Verifying::of(engine.clone()))));
+    task("verifying", Box::pin(run_verifier(node.clone(), engine.clone())));
     task("drills", Box::pin(run_drills(node.clone(), api.clone(), drill_database(&node).ok())));
     task("availability", Box::pin(run_availability_monitor(node.clone(), network, api.clone())));
     task("store", Box::pin(run_store(node.core.clone(), api.clone())));
@@ -442,7 +431,7 @@ async fn start_on(
         task("crashes", Box::pin(crate::observe::run_crash_reports(node.clone())));
     }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config())));
-    task("metrics", Box::pin(run_metrics(node.clone(), Measuring::of(engine.clone()), api, host, status)));
+    task("metrics", Box::pin(run_metrics(node.clone(), engine.clone(), api, host, status)));
     start_lease_tasks(&node, &disk, is_real, &heartbeat, &mut tasks);
     tracing::info!(node = %node.me(), version = env!("CARGO_PKG_VERSION"), "the agent runs");
     // systemd must not wait for a majority: one of the nodes is always the first to start.

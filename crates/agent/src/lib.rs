@@ -4,7 +4,6 @@
 //!
 //! | folder | duty |
 //! |---|---|
-//! | `engines.rs` | an agent with all engines of trine (feature `engines`) |
 //! | `preflight.rs` | checks a node's files without a start |
 //! | `agent/` | opens the ports, and starts the tasks |
 //! | `shutdown.rs` | ends the tasks and the database; a primary steps down first |
@@ -46,8 +45,6 @@ mod controller;
 pub mod disks;
 mod dns;
 mod endpoints;
-#[cfg(feature = "engines")]
-mod engines;
 mod errors;
 mod file_system;
 #[doc(hidden)]
@@ -79,10 +76,8 @@ mod store;
 mod testing;
 mod upgrade;
 
-pub use agent::{Machine, OpenEngine, run_with, start, start_with_host};
+pub use agent::{Machine, OpenEngine, run, start};
 pub use controller::prepare_restart;
-#[cfg(feature = "engines")]
-pub use engines::{database_spec, engine, engine_in, run};
 pub use errors::AgentError;
 pub use incarnation::{
     IncarnationSwitch, NodeLock, RestoreOrigin, SwitchError, fit_specification, hand_down, install_copy,
@@ -97,9 +92,3 @@ pub use restart::RestartReason;
 pub use rollout::{PROVEN_CONFIG_FILE, REFUSAL_FILE};
 pub use site::{SOURCE_FILE, site_in};
 pub use store::{CatalogView, REPLACEMENT_INTERVAL, VERIFIER_VERSION, VerifyFolder, used_series};
-pub use trine_config::{
-    AutoscalingConfig, BackupWindow, CONFIG_FILE, ClientTls, Config, ConfigError, DnsConfig, DnsUpdateConfig,
-    Durability, EndpointConfig, EngineConfig, EngineKind, Grade, MemberConfig, MetricsConfig, NotifyConfig,
-    NotifyReceiver, NotifySecret, Ports, SECRETS_FILE, STORE_KEY_FILE, ScalingHook, Secrets, StoreConfig,
-    SyncConfig, Timing, VolumeSection, load_store_keys,
-};

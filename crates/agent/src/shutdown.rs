@@ -125,7 +125,7 @@ async fn prepare_stop(node: &Node) {
     if node.serving.epoch().is_none() || node.state().hands_over_without_checkpoint() {
         return;
     }
-    match node.fencing.while_working(PREPARE_STOP_TIMEOUT, node.fencing.prepare_stop()).await {
+    match node.while_working(PREPARE_STOP_TIMEOUT, node.fencing.prepare_stop()).await {
         Some(Ok(())) => {}
         Some(Err(error)) => {
             tracing::info!(error = error.chain(), "can't prepare the database's stop; the stop takes longer")
@@ -139,7 +139,7 @@ async fn prepare_stop(node: &Node) {
 /// hears that this node has stepped down.
 async fn step_down_before_shutdown(node: &Arc<Node>) {
     let Some(epoch) = node.serving.epoch() else { return };
-    if node.fencing.while_working(STEP_DOWN_TIMEOUT, step_down(node, epoch)).await.is_none() {
+    if node.while_working(STEP_DOWN_TIMEOUT, step_down(node, epoch)).await.is_none() {
         // `stop` tries again, and reports the processes that do not end.
         return;
     }
@@ -201,7 +201,7 @@ mod tests {
     /// Starts the tasks that can start or kill the database, and shuts the agent down.
     fn start_shutdown(t: &TestNode) -> JoinHandle<()> {
         let (mut database_tasks, mut tasks) = (JoinSet::new(), JoinSet::new());
-        let (reconciler, node) = (run_reconciler(t.node.clone(), t.replication()), t.node.clone());
+        let (reconciler, node) = (run_reconciler(t.node.clone(), t.engine.clone()), t.node.clone());
         let (renewal, fencing) = (run_lease_renewal(node.clone()), run_fencing(node.clone()));
         database_tasks.spawn(async move {
             reconciler.await;

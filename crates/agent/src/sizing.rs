@@ -12,7 +12,7 @@ use trine_engine_core::{Finding, ProcessState};
 use trine_platform::Disk;
 use trine_protocol::{EventKind, Evidence, NodeName};
 
-use crate::node::{Configuring, Node};
+use crate::node::Node;
 
 /// The number of nodes on this machine. After a restart, the database may start before they answer.
 const FILE: &str = "nodes-on-machine";
@@ -43,7 +43,7 @@ fn is_own_address(ip: IpAddr) -> bool {
 }
 
 /// Never returns.
-pub(crate) async fn run_sizing(node: Arc<Node>, engine: Configuring, disk: Arc<dyn Disk>) {
+pub(crate) async fn run_sizing(node: Arc<Node>, disk: Arc<dyn Disk>) {
     let mut elsewhere = BTreeSet::<NodeName>::new();
     let mut here = BTreeSet::new();
     for round in 0.. {
@@ -70,7 +70,10 @@ pub(crate) async fn run_sizing(node: Arc<Node>, engine: Configuring, disk: Arc<d
         if nodes != machine.nodes {
             let shared = machine.clone().shared_by(nodes);
             node.configs.send_modify(|config| *config = Arc::new(Config::clone(config).with_machine(shared)));
-            engine.fit_to(&node.config());
+            if let Some(engine) = &node.parameters {
+                let config = node.config();
+                engine.fit(config.fitted_parameters(), config.replay_memory());
+            }
             let files = disk.clone();
             let _ = disk.blocking().run(move || files.write(FILE, nodes.to_string().as_bytes())).await;
             if config.is_fitted() && *node.engine.process().borrow() != ProcessState::Stopped {

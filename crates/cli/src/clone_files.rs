@@ -4,16 +4,17 @@
 //! one line when it has started, and with another when its standard input is closed. Any line but the
 //! expected one is an error.
 
-use std::io::{self, BufRead, BufReader};
+use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
+use std::{io, thread};
 
 use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio_util::sync::CancellationToken;
 use trine_clone::{CloneFolder, CloneServer, CloneStage};
-use trine_engine::guard::own_program;
+use trine_engine_core::guard::own_program;
 
 use crate::args::CloneFilesArgs;
 use crate::failure::{CliResult, Failure, error_chain};

@@ -1,9 +1,10 @@
 //! Creates the files of a new cluster: its CA, and the certificates, secrets and configuration of each node.
 
-use std::fs::{self, OpenOptions, Permissions};
-use std::io::{self, Write};
+use std::fs::{OpenOptions, Permissions};
+use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rand::RngExt;
 use rand::distr::Alphanumeric;

@@ -11,14 +11,14 @@ use tokio_util::sync::CancellationToken;
 use trine_agent::{AgentError, RestartReason};
 use trine_clone::{CloneFolder, CloneStage};
 use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
-use trine_engine::EngineError;
-use trine_engine::guard::own_program;
+use trine_engine_core::guard::own_program;
+use trine_engine_core::{DataOrigin, EngineError};
 use trine_platform::{BootClock, GrantedPriority, ThreadPriority, set_thread_priority, wait_until_hung};
 
-use crate::clone_files::{self, CloneFiles};
-use crate::create::{self, io_failure};
+use crate::clone_files::CloneFiles;
+use crate::create::io_failure;
 use crate::failure::{CliResult, Exit, Failure, error_chain};
-use crate::{args, log, print};
+use crate::{args, clone_files, create, log, print};
 
 /// After this time without running a new task, the threads of a runtime count as hung. It is much longer than
 /// the pauses of a busy machine.
@@ -56,7 +56,7 @@ pub(crate) fn agent(path: &Path, is_probe: bool) -> CliResult {
     let ended = control.block_on(async {
         stop_on_signals(&shutdown)?;
         CliResult::Ok(
-            trine_agent::run_with(
+            trine_agent::run(
                 trine_engine::engine,
                 config,
                 heartbeat.handle().clone(),
@@ -275,7 +275,7 @@ pub(crate) fn kept_rules(lines: Vec<String>) -> Option<String> {
 fn adopt_rules(config: &Config, data: &Path) -> CliResult {
     const KEY: &str = "engine.hba";
     let is_due = config.engine.kind == EngineKind::Postgres && !config.is_in_file(KEY);
-    let rules = is_due.then(|| trine_engine::postgres::rules_of_directory(data));
+    let rules = is_due.then(|| trine_engine_postgres::rules_of_directory(data));
     // After an adoption that was cut off, the directory is gone, and its rules are stored.
     let Some(rules) = rules.unwrap_or(Some(Ok(Vec::new()))) else { return Ok(()) };
     let lines = rules.map_err(|why| {
@@ -307,7 +307,8 @@ pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
     let data = if config.data_home() == config.dir { data } else { resolved };
     let secrets = Secrets::load(&config.dir.join(SECRETS_FILE))?;
     let engine = trine_engine::engine(config, &secrets, Arc::new(BootClock)).map_err(failure)?;
-    let adopted = engine.move_in(&data).await.map_err(|e| Failure::failed(error_chain(&e)))?;
+    let adopted =
+        engine.adopt(&data, DataOrigin::Server).await.map_err(|e| Failure::failed(error_chain(&e)))?;
     print::line(format!("adopted {} as the first copy, in {}", data.display(), config.data_dir().display()));
     for note in &adopted.notes {
         print::line(format!("  {note}"));

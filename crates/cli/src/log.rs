@@ -19,10 +19,10 @@ pub(crate) const FILTER_VARIABLE: &str = "TRINE_LOG";
 
 /// A filter may name an engine by its path in `trine_engine`, but a line has the path in the engine's crate.
 const CRATES: [(&str, &str); 6] = [
-    ("trine_engine::postgres", "trine_engine_postgres"),
-    ("trine_engine::mysql", "trine_engine_mysql"),
-    ("trine_engine::volume", "trine_engine_volume"),
-    ("trine_engine::volume", "trine_description"),
+    ("trine_engine_postgres", "trine_engine_postgres"),
+    ("trine_engine_mysql", "trine_engine_mysql"),
+    ("trine_description", "trine_engine_volume"),
+    ("trine_description", "trine_description"),
     ("trine_engine::", "trine_engine_core::"),
     ("trine_engine=", "trine_description="),
 ];
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_filter_finds_an_engine_by_its_public_path() {
-        let filter = EnvFilter::new(with_crates("info,trine_engine::mysql::session=trace"));
+        let filter = EnvFilter::new(with_crates("info,trine_engine_mysql::session=trace"));
         tracing::subscriber::with_default(tracing_subscriber::fmt().with_env_filter(filter).finish(), || {
             assert!(tracing::enabled!(target: "trine_engine_mysql::session", tracing::Level::TRACE));
             assert!(!tracing::enabled!(target: "trine_engine_mysql::state", tracing::Level::TRACE));

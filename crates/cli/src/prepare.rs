@@ -18,10 +18,10 @@ use trine_store::{Descriptor, Keyring};
 use trine_transport::Authority;
 
 use crate::args::{PrepareArgs, SecretsArgs};
-use crate::create::{self, ClusterPlan, ClusterSpec, create_file, io_failure, rename_durably};
+use crate::create::{ClusterPlan, ClusterSpec, create_file, io_failure, rename_durably};
 use crate::failure::{CliResult, Failure};
 use crate::follow::{Source, StoredSource, check_engine};
-use crate::{print, settings};
+use crate::{create, print, settings};
 
 const ID_FILE: &str = "cluster-id";
 const ORIGIN_FILE: &str = "source.json";

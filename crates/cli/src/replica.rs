@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 use toml::{Table, Value};
 use trine_agent::disks::{DURABLE, DiskFault, NodeDisk, check_all, settle_for_new_copy};
 use trine_config::{Config, EngineKind, Secrets};
-use trine_engine::{EngineError, ReplicaOptions};
+use trine_engine_core::{EngineError, ReplicaOptions};
 use trine_platform::{BootClock, Clock, HostAddress, ThreadPriority, if_found};
 use trine_replica::{
     Replica, ReplicaError, ReplicaFolder, ReplicaSettings, cluster_id_of, inherit_access_rules,
@@ -19,9 +19,9 @@ use trine_store::{Descriptor, Store, StoreUrl};
 use trine_transport::{Authority, Identity};
 
 use crate::args::{AgentArgs, NodeSpec, ReplicaArgs};
-use crate::create::{self, ClusterSpec, io_failure};
+use crate::create::{ClusterSpec, io_failure};
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::{backup, daemon, local, log, print, replica_link, settings, solo};
+use crate::{backup, create, daemon, local, log, print, replica_link, settings, solo};
 
 /// A replica writes its status twice a second. An older status than this says nothing about the present.
 const MAX_STATUS_AGE: Duration = Duration::from_secs(15);

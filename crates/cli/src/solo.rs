@@ -17,10 +17,10 @@ use trine_transport::Authority;
 
 use crate::args::{NodeSpec, SoloArgs};
 use crate::client::{node_api_url, user};
-use crate::create::{self, ClusterSpec, create_file, io_failure};
-use crate::daemon::{self, AgentRuntimes};
+use crate::create::{ClusterSpec, create_file, io_failure};
+use crate::daemon::AgentRuntimes;
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::{local, log, settings};
+use crate::{create, daemon, local, log, settings};
 
 /// The name of the only node, on every instance.
 const NODE: &str = "solo";

@@ -19,7 +19,6 @@ const MIB: u64 = 1 << 20;
 
 /// A default that is derived from the machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FittedValue {
     /// The key, such as `engine.parameters.shared_buffers`.
     pub key: String,

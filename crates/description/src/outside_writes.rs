@@ -15,7 +15,6 @@ const SCRATCH_ENDINGS: [&str; 7] = ["err", "lock", "log", "out", "pid", "tmp", "
 
 /// The files that a database has open for writing.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct WrittenFiles {
     /// Whether one of them is in the volume.
     pub uses_volume: bool,

@@ -13,7 +13,6 @@ use crate::tls::UriTls;
 
 /// One address of a URI, with the URI's timeouts and no others.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct LibpqHost {
     /// The driver's options.
     pub config: Config,

@@ -19,7 +19,6 @@ use trine_protocol::ClientOrigin;
 use crate::backlog::BackloggedStream;
 
 /// A two-way stream.
-#[non_exhaustive]
 pub enum Conn {
     /// A client's TCP connection.
     Client(MonitoredStream),
@@ -48,8 +47,10 @@ impl Conn {
 
     /// What the database should know of the client at `address` that has this connection.
     pub(crate) fn origin(&self, address: SocketAddr) -> ClientOrigin {
-        let mut origin = ClientOrigin::default();
-        origin.address = Some(SocketAddr::new(address.ip().to_canonical(), address.port()));
+        let mut origin = ClientOrigin {
+            address: Some(SocketAddr::new(address.ip().to_canonical(), address.port())),
+            ..ClientOrigin::default()
+        };
         if let Self::Tls(stream) = self {
             let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
             origin.is_encrypted = true;
@@ -237,7 +238,6 @@ pub(crate) async fn accept_tls(
 }
 
 /// The listener of an endpoint.
-#[non_exhaustive]
 pub enum EndpointListener {
     /// A TCP listener of the operating system.
     Tcp(TcpListener),

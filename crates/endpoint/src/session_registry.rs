@@ -54,7 +54,6 @@ pub struct SessionVerdict {
 
 /// A session of an endpoint at one database.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PlacedSession {
     /// The client's address.
     pub client: SocketAddr,

@@ -23,7 +23,6 @@ pub(crate) enum DumpStep {
 /// Why a session ends instead of moving to another database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 #[allow(missing_docs, reason = "`text` describes each")]
 pub enum Unmovable {
     Busy,

@@ -11,7 +11,7 @@ use crate::{CopyId, EngineError, EpochHistory, OffsetUnit, Progress};
 /// bytes, is short in any case.
 const SHORT_LOG_BYTES: u64 = 256 << 20;
 
-/// What [`Engine::rebuild_from_backup`](crate::Engine::rebuild_from_backup) makes a copy of.
+/// What [`Replication::rebuild_from_backup`](crate::Engine::rebuild_from_backup) makes a copy of.
 #[derive(Debug)]
 pub struct FetchedBackup {
     /// The files of the base backup. The folder is in the node's folder, belongs to the agent's user, and has

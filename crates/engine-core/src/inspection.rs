@@ -8,7 +8,7 @@ use trine_protocol::{CopyState, Moment, NodeName, Position};
 
 use crate::CopyId;
 
-/// The result of [`crate::Engine::inspect`]. The fields about the running database come from the database's
+/// The result of [`crate::Observation::inspect`]. The fields about the running database come from the database's
 /// answer. They are `None` when it did not answer.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Inspection {
@@ -28,7 +28,7 @@ pub struct Inspection {
     pub identity: Option<CopyId>,
     /// The current timeline. On a primary this is the epoch in which the database was promoted.
     pub timeline: Option<u64>,
-    /// The position of the data, as far as known now. Only [`crate::Engine::seal`] returns a position that
+    /// The position of the data, as far as known now. Only [`crate::Replication::seal`] returns a position that
     /// decisions may rely on.
     pub position: Option<Position>,
     /// The node that the database is configured to follow.
@@ -75,6 +75,12 @@ pub struct Inspection {
     /// On a primary: the standbys whose promotion would lose a replication slot, with a text for people.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lacking_slots: BTreeMap<NodeName, String>,
+    /// On a standby: whether a reader or a person holds up the replay.
+    #[serde(skip)]
+    pub is_replay_blocked: bool,
+    /// On a primary whose offsets count bytes: a number that grows with each writing transaction.
+    #[serde(skip)]
+    pub transaction_count: Option<u64>,
 }
 
 /// The state of the database's processes.
@@ -146,6 +152,8 @@ impl Inspection {
             flow_delay: Duration::ZERO,
             applying: None,
             lacking_slots: BTreeMap::new(),
+            is_replay_blocked: false,
+            transaction_count: None,
         }
     }
 

@@ -11,7 +11,7 @@ pub struct LogHolder {
     pub can_be_rebuilt: bool,
 }
 
-/// The result of [`crate::Engine::trim_log`].
+/// The result of [`crate::LogRetention::trim_log`].
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct LogRoom {
     /// The free space on the disk of the log, in bytes.

@@ -76,35 +76,24 @@ pub trait ReplicaDatabase: Send + Sync + fmt::Debug + 'static {
     /// Other errors are as in [`open`](Self::open).
     async fn apply(&self, log: LogReader) -> Result<(), EngineError>;
 
-    /// Opens a connection for a client. The session sees at least the last [`ReplicaProgress::visible`].
+    /// Opens a connection for a client, whose `origin` the login rules see. The session sees at least the last
+    /// [`ReplicaProgress::visible`].
     ///
     /// # Errors
     /// The database accepts no clients now.
-    async fn connect(&self) -> io::Result<BoxStream>;
-
-    /// Like [`connect`](Self::connect), for a client to whom the rules by address and TLS apply.
-    ///
-    /// # Errors
-    /// The database accepts no clients now.
-    async fn connect_client(&self, _origin: ClientOrigin) -> io::Result<BoxStream> {
-        self.connect().await
-    }
+    async fn connect(&self, origin: ClientOrigin) -> io::Result<BoxStream>;
 
     /// Ends a session or its statement for a client of the reader endpoint, if this client may do so.
     ///
     /// # Errors
     /// The database does not answer.
-    async fn kill_session(&self, _request: KillRequest) -> Result<KillOutcome, EngineError> {
-        Ok(KillOutcome::Unknown)
-    }
+    async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError>;
 
     /// The first process of the database that gets new sessions. `None`: no database runs.
     fn pid(&self) -> Option<u32>;
 
     /// Why new sessions get no newer data, although the database serves. Never blocks.
-    fn problem(&self) -> Option<String> {
-        None
-    }
+    fn problem(&self) -> Option<String>;
 }
 
 /// How far the copy of a read replica is.

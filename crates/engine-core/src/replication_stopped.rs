@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::{Engine, ProcessState};
+use crate::{ProcessState, Replication};
 
 /// How long a seal may take. The position of the old copy does not matter, so a longer seal is not waited
 /// for.
@@ -13,7 +13,7 @@ const SEAL_TIMEOUT: Duration = Duration::from_secs(5);
 /// This node's old copy receives no log and acknowledges nothing until it is told to follow again.
 ///
 /// The old copy could acknowledge a commit after the new copy was read. That commit would be lost with the
-/// old copy, although the primary has told a client that it is safe. [`Engine::rebuild_from`] therefore
+/// old copy, although the primary has told a client that it is safe. [`Replication::rebuild_from`] therefore
 /// requires this value, and [`ReplicationStopped::of`] is the only way to get one.
 #[derive(Debug)]
 #[must_use]
@@ -25,7 +25,7 @@ impl ReplicationStopped {
     ///
     /// This does not depend on an inspection: a database that does not answer an inspection may still
     /// acknowledge commits.
-    pub async fn of(engine: &dyn Engine) -> Self {
+    pub async fn of(engine: &dyn Replication) -> Self {
         let mut process = engine.process();
         if *process.borrow_and_update() != ProcessState::Stopped {
             match timeout(SEAL_TIMEOUT, engine.seal()).await {

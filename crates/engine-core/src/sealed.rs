@@ -5,11 +5,11 @@ use trine_protocol::{Epoch, Position};
 /// Replication of this node's copy was cut, and stayed cut until the position of its data was read.
 ///
 /// A copy that still receives log could acknowledge a commit of the old primary after the election. The
-/// elected node may lack that commit, although a client has been told that it is safe. [`Engine::promote`]
-/// therefore requires this value, and [`Engine::seal`] returns it.
+/// elected node may lack that commit, although a client has been told that it is safe. [`Replication::promote`]
+/// therefore requires this value, and [`Replication::seal`] returns it.
 ///
-/// [`Engine::promote`]: crate::Engine::promote
-/// [`Engine::seal`]: crate::Engine::seal
+/// [`Replication::promote`]: crate::Engine::promote
+/// [`Replication::seal`]: crate::Engine::seal
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Sealed {

@@ -14,16 +14,17 @@ use trine_engine_core::common::work_watch::stalled;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
-    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements,
-    OffsetUnit, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplayFault,
-    ReplicaDatabase, ReplicaOptions, ReplicationStopped, Sealed, SyncSetting, Upstream, Verification,
-    Versions, WriterProbe,
+    Accounts, AdoptionResult, BackupSource, ClientSessions, CommitTimes, Connections, CopyId, Credentials,
+    DataOrigin, DatabaseSettings, Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup,
+    Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
+    OffsetUnit, OptionalParts, Parameters, Passwords, PeerConnector, PeerRequest, PendingRestart,
+    ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped,
+    Role, Sealed, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{
-    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, KillOutcome, KillRequest, Moment,
-    NodeName, UserRight,
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, DrillRows, DrillRowsRequest, Epoch,
+    KillOutcome, KillRequest, Moment, NodeName, Position, SyncSetting, UserRight,
 };
 
 use super::backup::{MysqlBackups, MysqlReplica};
@@ -74,14 +75,6 @@ impl MysqlEngine {
 
 #[async_trait]
 impl Engine for MysqlEngine {
-    fn kind(&self) -> &'static str {
-        self.inner.info().kind
-    }
-
-    fn offset_unit(&self) -> OffsetUnit {
-        OffsetUnit::Transactions
-    }
-
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
         let _ = self.inner.peers.set(peers);
     }
@@ -95,67 +88,110 @@ impl Engine for MysqlEngine {
         Some(Arc::new(MysqlReplica::new(Arc::clone(&self.inner))))
     }
 
-    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
-        let from = from.clone();
-        self.run(|this| async move { Mysql::serve(&this, &from, request, stream).await }).await;
-    }
-
-    async fn validate_settings(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.validate_settings(this.parameters()).await.map(drop) }).await
-    }
-
-    fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
-        self.inner.fitted.send_replace((defaults, replay_memory));
-    }
-
-    async fn check_version(&self, installed: &str) -> Result<(), EngineError> {
-        let installed = installed.to_owned();
-        self.run(|this| async move { this.check_version(&installed).await }).await
-    }
-
-    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
-        let new = settings.parameters.clone();
-        self.run(|this| async move { in_time(this.judge_settings(&new)).await }).await
-    }
-
-    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
-        let new = settings.parameters.clone();
-        self.run(|this| async move { in_time(this.reconfigure(&new)).await }).await
-    }
-
-    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
-        self.run(|this| async move { in_time(this.altered_settings()).await }).await
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts {
+            parameters: Some(self.clone()),
+            accounts: Some(self.clone()),
+            sessions: Some(self.clone()),
+            switchover: Some(self.clone()),
+            log_retention: Some(self.clone()),
+            major_upgrade: None,
+        }
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
         self.run(|this| async move { Mysql::attach(&this).await }).await
     }
 
+    async fn adopt(&self, from: &Path, origin: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from, origin == DataOrigin::Server).await }).await
+    }
+}
+
+#[async_trait]
+impl Observation for MysqlEngine {
+    fn kind(&self) -> &'static str {
+        self.inner.info().kind
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Transactions
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.guard.state()
+    }
+
     async fn inspect(&self) -> Inspection {
         // The deadline is kept here, whatever the engine's threads wait for.
         let inspection = Mysql::start_inspection(&self.inner);
-        match InspectionRunner::<super::state::InspectSession>::wait(inspection).await {
-            Some(seen) => seen,
-            None => self.inner.last_known(),
-        }
+        let seen = InspectionRunner::<super::state::InspectSession>::wait(inspection).await;
+        let seen = seen.unwrap_or_else(|| self.inner.last_known());
+        Inspection { is_replay_blocked: self.inner.running().is_applier_blocked, ..seen }
     }
 
+    fn request_progress(&self) {
+        self.inner.standby_registry.request_progress();
+    }
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        self.run(|this| async move { this.history().await }).await
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.inner.damage.known().text.clone()
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        self.inner.running().replay_fault.clone()
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        self.inner.guard.exit_signal()
+    }
+
+    async fn versions(&self) -> Versions {
+        let database = self.run(|this| async move {
+            let mut session = this.session().await.ok()?;
+            let version = session.value("report its version", "select @@version").await.ok()?;
+            this.return_session(session);
+            Some(version)
+        });
+        Versions { database: database.await }
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        let Ok(peers) = self.inner.peers() else {
+            return Err(std::io::ErrorKind::NotConnected.into());
+        };
+        peers.open(&other.node, PeerRequest::Nothing).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for MysqlEngine {
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { Mysql::barrier(&this, epoch).await }).await
+    }
+}
+
+#[async_trait]
+impl Replication for MysqlEngine {
     async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         self.run(|this| async move { this.identity() }).await
     }
 
     async fn bootstrap(&self) -> Result<CopyId, EngineError> {
         self.run(|this| async move { this.create_first_copy().await }).await
-    }
-
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let from = from.to_owned();
-        self.run(|this| async move { this.adopt(&from, false).await }).await
-    }
-
-    async fn move_in(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let from = from.to_owned();
-        self.run(|this| async move { this.adopt(&from, true).await }).await
     }
 
     async fn start(&self) -> Result<(), EngineError> {
@@ -166,7 +202,7 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.seal().await }).await
     }
 
-    async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
         self.run(|this| async move { this.seal_before_replay().await }).await
     }
 
@@ -179,17 +215,13 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { Mysql::promote(&this, epoch).await }).await
     }
 
-    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        // The log is kept by age, and as long as there is room: see `trim_log`.
-        self.inner.must_be_primary("keep the log for its members").map(drop)
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        let setting = setting.clone();
+        self.run(|this| async move { this.set_sync(&setting).await }).await
     }
 
-    async fn trim_log(&self, holders: Vec<LogHolder>) -> Option<LogRoom> {
-        Some(self.run(|this| async move { this.trim_log(holders).await }).await)
-    }
-
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.run(|this| async move { this.history().await }).await
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.refuse_client_writes().await }).await
     }
 
     async fn follow(
@@ -239,10 +271,6 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.make_room().await }).await
     }
 
-    async fn refuse_writes(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.refuse_client_writes().await }).await
-    }
-
     async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -263,35 +291,24 @@ impl Engine for MysqlEngine {
         let progress = progress.clone();
         self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
+}
 
-    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
-        let setting = setting.clone();
-        self.run(|this| async move { this.set_sync(&setting).await }).await
+#[async_trait]
+impl LogRetention for MysqlEngine {
+    async fn trim_log(&self, holders: Vec<LogHolder>) -> LogRoom {
+        self.run(|this| async move { this.trim_log(holders).await }).await
+    }
+}
+
+#[async_trait]
+impl Fencing for MysqlEngine {
+    fn kill(&self) {
+        self.inner.standby_registry.close();
+        self.inner.guard.kill();
     }
 
-    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        self.run(|this| async move { Mysql::barrier(&this, epoch).await }).await
-    }
-
-    async fn await_writes(&self) -> Result<Option<String>, EngineError> {
-        self.run(|this| async move { this.await_writes().await }).await
-    }
-
-    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
-        self.run(|this| async move { this.switchover_blocker().await }).await
-    }
-
-    async fn running_ddl(&self, min_age: std::time::Duration) -> Result<Option<String>, EngineError> {
-        self.run(move |this| async move { this.running_ddl(min_age).await }).await
-    }
-
-    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
-        self.inner.running().commit_delay = delay;
-        Ok(())
-    }
-
-    fn request_progress(&self) {
-        self.inner.standby_registry.request_progress();
+    fn extend_deadline(&self, deadline: Moment) {
+        self.inner.guard.extend_deadline(deadline);
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {
@@ -310,28 +327,191 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.stop().await }).await
     }
 
-    async fn hand_over_without_checkpoint(&self, _: Epoch) -> Result<(), EngineError> {
-        self.run(|this| async move { this.end_log().await }).await
-    }
-
     async fn hand_over(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.hand_over().await }).await
     }
 
-    fn kill(&self) {
-        self.inner.standby_registry.close();
-        self.inner.guard.kill();
+    async fn hand_over_without_checkpoint(&self, _: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { this.end_log().await }).await
+    }
+}
+
+#[async_trait]
+impl SwitchoverChecks for MysqlEngine {
+    async fn await_writes(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.await_writes().await }).await
     }
 
-    fn extend_deadline(&self, deadline: Moment) {
-        self.inner.guard.extend_deadline(deadline);
+    async fn running_ddl(&self, min_age: std::time::Duration) -> Result<Option<String>, EngineError> {
+        self.run(move |this| async move { this.running_ddl(min_age).await }).await
     }
 
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.inner.guard.state()
+    fn has_unchecked_ddl(&self) -> bool {
+        self.inner.running().ddl.is_unchecked()
     }
 
-    async fn is_verification_due(&self) -> bool {
+    /// The rows of MEMORY tables are in the binlog.
+    async fn has_unlogged(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    async fn keep_unlogged(&self, _: bool) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn release_unlogged(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Connections for MysqlEngine {
+    async fn connect(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
+        self.inner.connect_client(origin).await
+    }
+
+    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
+        self.run(move |this| async move { this.read_offset(role).await }).await
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(MysqlProbe::new(self.inner.info(), self.inner.credentials.clone())))
+    }
+
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        let from = from.clone();
+        self.run(|this| async move { Mysql::serve(&this, &from, request, stream).await }).await;
+    }
+
+    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        // The log is kept by age, and as long as there is room: see `trim_log`.
+        self.inner.must_be_primary("keep the log for its members").map(drop)
+    }
+
+    /// The binlog passes through the agents, which check the certificates.
+    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl ClientSessions for MysqlEngine {
+    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+        self.run(|this| async move { this.activity().await }).await
+    }
+
+    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.end_session(id, only_statement).await }).await
+    }
+
+    async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
+        self.run(|this| async move { this.kill_session(request).await }).await
+    }
+
+    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
+        self.inner.running().commit_delay = delay;
+        Ok(())
+    }
+
+    async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
+        let user = user.to_owned();
+        self.run(|this| async move { this.password_hashes(&user).await }).await
+    }
+
+    async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
+        self.run(|this| async move { this.hidden_state().await }).await
+    }
+
+    /// No session is kept through a promotion.
+    fn adopt_client(&self, _: BoxStream) -> Option<BoxStream> {
+        None
+    }
+}
+
+#[async_trait]
+impl Passwords for MysqlEngine {
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        if self.inner.credentials.replace(credentials).superuser != credentials.superuser {
+            self.inner.running().receiver_has_old_password = true;
+        }
+        None
+    }
+
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.load_credentials().await }).await
+    }
+
+    async fn set_app_password(&self, keeps_old: bool) -> Result<(), EngineError> {
+        self.run(move |this| async move { this.set_app_password(keeps_old).await }).await
+    }
+}
+
+#[async_trait]
+impl Parameters for MysqlEngine {
+    async fn validate_settings(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.validate_settings(this.parameters()).await.map(drop) }).await
+    }
+
+    fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
+        self.inner.fitted.send_replace((defaults, replay_memory));
+    }
+
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+        let new = settings.parameters.clone();
+        self.run(|this| async move { in_time(this.judge_settings(&new)).await }).await
+    }
+
+    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        let new = settings.parameters.clone();
+        self.run(|this| async move { in_time(this.reconfigure(&new)).await }).await
+    }
+
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        self.run(|this| async move { in_time(this.altered_settings()).await }).await
+    }
+}
+
+#[async_trait]
+impl Accounts for MysqlEngine {
+    async fn applications(&self) -> Result<Applications, EngineError> {
+        self.run(|this| async move { this.applications().await }).await
+    }
+
+    async fn change_applications(
+        &self,
+        change: &ApplicationChange,
+        password: &str,
+    ) -> Result<(), EngineError> {
+        let (change, password) = (change.clone(), password.to_owned());
+        self.run(|this| async move { this.change_applications(&change, &password).await }).await
+    }
+
+    async fn grant_right(
+        &self,
+        user: &str,
+        databases: &[String],
+        right: UserRight,
+    ) -> Result<Vec<String>, EngineError> {
+        let (user, databases) = (user.to_owned(), databases.to_vec());
+        self.run(|this| async move { this.grant_right(&user, &databases, right).await }).await
+    }
+
+    async fn allow_extensions(&self, _: &[String]) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
+        self.run(|this| async move { this.misplaced_accounts(keeps_hosts).await }).await
+    }
+}
+
+#[async_trait]
+impl Verifier for MysqlEngine {
+    async fn is_verification_due(&self, _: std::time::Duration) -> bool {
         let other = self.run(|this| async move { this.has_object_differences().await }).await;
         other
             .inspect_err(|e| tracing::debug!(error = e.chain(), "the copies can't be compared"))
@@ -350,64 +530,24 @@ impl Engine for MysqlEngine {
     async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
         self.run(|this| async move { this.check_ddl().await }).await
     }
+}
 
-    fn has_unchecked_ddl(&self) -> bool {
-        self.inner.running().ddl.is_unchecked()
-    }
-
-    fn replay_fault(&self) -> Option<ReplayFault> {
-        self.inner.running().replay_fault.clone()
-    }
-
-    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
-        self.run(|this| async move { this.diagnose().await }).await
-    }
-
-    async fn versions(&self) -> Versions {
-        let database = self.run(|this| async move {
-            let mut session = this.session().await.ok()?;
-            let version = session.value("report its version", "select @@version").await.ok()?;
-            this.return_session(session);
-            Some(version)
-        });
-        Versions { database: database.await }
-    }
-
+#[async_trait]
+impl Diagnostics for MysqlEngine {
     async fn measure(&self) -> Option<Measurements> {
         Mysql::measure(&self.inner).await
-    }
-
-    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
-        Mysql::standby_flush_time(&self.inner).await
     }
 
     async fn commit_times(&self) -> Option<CommitTimes> {
         Mysql::commit_times(&self.inner).await
     }
 
-    async fn applications(&self) -> Result<Applications, EngineError> {
-        self.run(|this| async move { this.applications().await }).await
+    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
+        Mysql::standby_flush_time(&self.inner).await
     }
 
-    async fn change_applications(
-        &self,
-        change: &ApplicationChange,
-        password: &str,
-    ) -> Result<(), EngineError> {
-        let (change, password) = (change.clone(), password.to_owned());
-        self.run(|this| async move { this.change_applications(&change, &password).await }).await
-    }
-
-    fn damage(&self) -> Option<String> {
-        self.inner.damage.known().text.clone()
-    }
-
-    fn exit_signal(&self) -> Option<i32> {
-        self.inner.guard.exit_signal()
-    }
-
-    fn is_replay_blocked(&self) -> bool {
-        self.inner.running().is_applier_blocked
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        self.run(|this| async move { this.diagnose().await }).await
     }
 
     async fn client_error(&self) -> Option<String> {
@@ -418,70 +558,13 @@ impl Engine for MysqlEngine {
         self.run(|this| async move { this.client_login_error().await }).await
     }
 
-    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
-        if self.inner.credentials.replace(credentials).superuser != credentials.superuser {
-            self.inner.running().receiver_has_old_password = true;
-        }
-        None
+    async fn check_version(&self, installed: &str) -> Result<(), EngineError> {
+        let installed = installed.to_owned();
+        self.run(|this| async move { this.check_version(&installed).await }).await
     }
 
-    async fn load_credentials(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.load_credentials().await }).await
-    }
-
-    async fn set_app_password(&self, keeps_old: bool) -> Result<(), EngineError> {
-        self.run(move |this| async move { this.set_app_password(keeps_old).await }).await
-    }
-
-    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(MysqlProbe::new(self.inner.info(), self.inner.credentials.clone())))
-    }
-
-    async fn connect(&self) -> std::io::Result<BoxStream> {
-        self.connect_client(ClientOrigin::default()).await
-    }
-
-    async fn connect_client(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
-        self.inner.connect_client(origin).await
-    }
-
-    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
-        self.run(|this| async move { this.misplaced_accounts(keeps_hosts).await }).await
-    }
-
-    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
-        self.run(|this| async move { this.activity().await }).await
-    }
-
-    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
-        self.run(|this| async move { this.end_session(id, only_statement).await }).await
-    }
-
-    async fn grant_right(
-        &self,
-        user: &str,
-        databases: &[String],
-        right: UserRight,
-    ) -> Result<Vec<String>, EngineError> {
-        let (user, databases) = (user.to_owned(), databases.to_vec());
-        self.run(|this| async move { this.grant_right(&user, &databases, right).await }).await
-    }
-
-    async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
-        self.run(|this| async move { this.kill_session(request).await }).await
-    }
-
-    async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
-        let user = user.to_owned();
-        self.run(|this| async move { this.password_hashes(&user).await }).await
-    }
-
-    async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {
-        self.run(move |this| async move { this.read_offset(role).await }).await
-    }
-
-    async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
-        self.run(|this| async move { this.hidden_state().await }).await
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.switchover_blocker().await }).await
     }
 
     /// InnoDB keeps the files of the tables in use open. A query for all tables would cost far more.
@@ -494,12 +577,5 @@ impl Engine for MysqlEngine {
             .filter(|file| !file.starts_with(&data) && file.extension().is_some_and(|end| end == "ibd"))
             .filter_map(|file| Some(file.parent()?.to_owned()))
             .collect()
-    }
-
-    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
-        let Ok(peers) = self.inner.peers() else {
-            return Err(std::io::ErrorKind::NotConnected.into());
-        };
-        peers.open(&other.node, PeerRequest::Nothing).await.map(drop)
     }
 }

@@ -20,16 +20,18 @@ use trine_engine_core::common::threads::Threads;
 use trine_engine_core::common::work_watch::stalled;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
-use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, Credentials, DatabaseSettings, Engine, EngineError,
-    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, LogHolder, LogRoom, Measurements,
-    PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions,
-    ReplicationStopped, Sealed, SharedCredentials, SyncSetting, Upstream, Verification, Versions,
-    WriterProbe,
+use trine_engine_core::{SharedCredentials, 
+    Accounts, AdoptionResult, BackupSource, ClientSessions, CommitTimes, Connections, CopyId, Credentials,
+    DataOrigin, DatabaseSettings, Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup,
+    Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
+    OffsetUnit, OptionalParts, Parameters, Passwords, PeerConnector, PeerRequest, PendingRestart,
+    ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped,
+    Role, Sealed, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock, LocalStream};
 use trine_protocol::{
-    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, Epoch, Moment, NodeName, UserRight,
+    ApplicationChange, Applications, ClientOrigin, DatabaseActivity, DrillRows, DrillRowsRequest, Epoch,
+    KillOutcome, KillRequest, Moment, NodeName, Position, SyncSetting, UserRight,
 };
 
 use super::backup::{PostgresBackups, PostgresReplica, altered};
@@ -153,34 +155,6 @@ impl PostgresEngine {
 
 #[async_trait]
 impl Engine for PostgresEngine {
-    fn kind(&self) -> &'static str {
-        "postgres"
-    }
-
-    async fn validate_settings(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.validate_settings(&this.parameters()).await }).await
-    }
-
-    fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
-        let tuning = &mut *self.inner.tuning();
-        tuning.loaded_with.take_if(|_| tuning.fitted != defaults);
-        (tuning.fitted, tuning.replay_memory) = (defaults, replay_memory);
-    }
-
-    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
-        let (this, settings) = (self.inner(), settings.clone());
-        self.threads.run(async move { in_time(this.judge_settings(&settings)).await }).await
-    }
-
-    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
-        let (this, settings) = (self.inner(), settings.clone());
-        self.threads.run(async move { in_time(this.reconfigure(&settings)).await }).await
-    }
-
-    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
-        self.run(|this| async move { altered::read(&this.paths.data) }).await
-    }
-
     fn set_peers(&self, peers: Arc<dyn PeerConnector>) {
         let _ = self.inner.peers.set(peers);
     }
@@ -194,22 +168,17 @@ impl Engine for PostgresEngine {
         Some(Arc::new(PostgresReplica::new(self.inner(), self.threads.clone())))
     }
 
-    fn major_upgrade(&self) -> Option<Arc<dyn trine_engine_core::MajorUpgrade>> {
-        Some(Arc::new(crate::upgrade::PostgresUpgrade(self.inner(), self.threads.clone())))
-    }
-
-    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
-        let this = self.inner();
-        if request == PeerRequest::LogicalSlots {
-            let outcome = self.threads.run(async move { this.mirror_slots(stream).await }).await;
-            tracing::debug!(%from, ?outcome, "the lists of logical slots have ended");
-        } else if request == PeerRequest::Copy {
-            let outcome = self.threads.run(async move { this.send_catalogs(stream).await }).await;
-            tracing::debug!(%from, ?outcome, "a node has asked for the catalogs of an upgrade");
-        } else if request == PeerRequest::Compare
-            && let Err(error) = self.threads.run(async move { this.serve_comparison(stream).await }).await
-        {
-            tracing::info!(%from, %error, "the comparison with another node's copy has ended");
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts {
+            parameters: Some(self.clone()),
+            accounts: Some(self.clone()),
+            sessions: Some(self.clone()),
+            switchover: Some(self.clone()),
+            log_retention: Some(self.clone()),
+            major_upgrade: Some(Arc::new(crate::upgrade::PostgresUpgrade(
+                self.inner(),
+                self.threads.clone(),
+            ))),
         }
     }
 
@@ -217,16 +186,83 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.attach().await }).await
     }
 
+    async fn adopt(&self, from: &Path, origin: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        let (this, from) = (self.inner(), from.to_owned());
+        self.threads.run(async move { this.adopt(&from, origin == DataOrigin::Server).await }).await
+    }
+}
+
+#[async_trait]
+impl Observation for PostgresEngine {
+    fn kind(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.guard.state()
+    }
+
     async fn inspect(&self) -> Inspection {
         // The time limit is enforced here, whatever the engine's threads wait for.
-        match InspectionRunner::<inspect::PreparedSession>::wait(self.inner.start_inspection(&self.threads))
-            .await
-        {
-            Some(seen) => seen,
-            None => self.inner.last_known(),
+        let inspection = self.inner.start_inspection(&self.threads);
+        let seen = InspectionRunner::<inspect::PreparedSession>::wait(inspection).await;
+        Inspection {
+            is_replay_blocked: self.inner.is_replay_blocked.load(Ordering::Relaxed),
+            transaction_count: Some(self.inner.next_transaction.load(Ordering::Relaxed)),
+            ..seen.unwrap_or_else(|| self.inner.last_known())
         }
     }
 
+    /// A standby reports each flush by itself.
+    fn request_progress(&self) {}
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        self.run(|this| async move { this.history().await }).await
+    }
+
+    fn damage(&self) -> Option<String> {
+        self.inner.damage.found()
+    }
+
+    /// Physical replication runs no statement that could fail.
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        None
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        self.inner.guard.exit_signal()
+    }
+
+    async fn versions(&self) -> Versions {
+        self.run(|this| async move { this.versions().await.unwrap_or_default() }).await
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        TcpStream::connect(other.address).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for PostgresEngine {
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { Postgres::barrier(&this, epoch).await }).await
+    }
+}
+
+#[async_trait]
+impl Replication for PostgresEngine {
     async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         let this = self.inner();
         let read = async move {
@@ -242,16 +278,6 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.create_first_copy().await }).await
     }
 
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let (this, from) = (self.inner(), from.to_owned());
-        self.threads.run(async move { this.adopt(&from, false).await }).await
-    }
-
-    async fn move_in(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let (this, from) = (self.inner(), from.to_owned());
-        self.threads.run(async move { this.adopt(&from, true).await }).await
-    }
-
     async fn start(&self) -> Result<(), EngineError> {
         let this = self.inner();
         let start = async move {
@@ -263,12 +289,12 @@ impl Engine for PostgresEngine {
         self.threads.run(start).await
     }
 
-    async fn seal_before_replay(&self) -> Result<Option<trine_protocol::Position>, EngineError> {
-        self.run(|this| async move { this.seal_before_replay().await }).await
-    }
-
     async fn seal(&self) -> Result<Sealed, EngineError> {
         self.run(|this| async move { this.seal().await }).await
+    }
+
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        self.run(|this| async move { this.seal_before_replay().await }).await
     }
 
     async fn promote(
@@ -284,46 +310,13 @@ impl Engine for PostgresEngine {
         self.threads.run(promote).await
     }
 
-    async fn admit_only(
-        &self,
-        members: &std::collections::BTreeMap<NodeName, u64>,
-    ) -> Result<(), EngineError> {
-        let (this, members) = (self.inner(), members.clone());
-        self.threads.run(async move { this.admit_only(&members).await }).await
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        let (this, setting) = (self.inner(), setting.clone());
+        self.threads.run(async move { this.set_sync(&setting).await }).await
     }
 
-    async fn trim_log(&self, holders: Vec<LogHolder>) -> Option<LogRoom> {
-        let this = self.inner();
-        Some(self.threads.run(async move { this.trim_log(holders).await }).await)
-    }
-
-    fn exit_signal(&self) -> Option<i32> {
-        self.inner.guard.exit_signal()
-    }
-
-    fn is_replay_blocked(&self) -> bool {
-        self.inner.is_replay_blocked.load(Ordering::Relaxed)
-    }
-
-    fn transaction_count(&self) -> Option<u64> {
-        Some(self.inner.next_transaction.load(Ordering::Relaxed))
-    }
-
-    async fn client_error(&self) -> Option<String> {
-        self.run(|this| async move { this.client_error().await }).await
-    }
-
-    fn damage(&self) -> Option<String> {
-        self.inner.damage.found()
-    }
-
-    async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        let (this, members) = (self.inner(), members.clone());
-        self.threads.run(async move { this.set_members(&members).await }).await
-    }
-
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.run(|this| async move { this.history().await }).await
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.refuse_writes().await }).await
     }
 
     async fn follow(
@@ -372,10 +365,6 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.make_room().await }).await
     }
 
-    async fn refuse_writes(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.refuse_writes().await }).await
-    }
-
     async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -396,18 +385,26 @@ impl Engine for PostgresEngine {
         let (this, progress) = (self.inner(), progress.clone());
         self.threads.run(async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
+}
 
-    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
-        let (this, setting) = (self.inner(), setting.clone());
-        self.threads.run(async move { this.set_sync(&setting).await }).await
+#[async_trait]
+impl LogRetention for PostgresEngine {
+    async fn trim_log(&self, holders: Vec<LogHolder>) -> LogRoom {
+        let this = self.inner();
+        self.threads.run(async move { this.trim_log(holders).await }).await
+    }
+}
+
+#[async_trait]
+impl Fencing for PostgresEngine {
+    fn kill(&self) {
+        *self.inner.deadline() = Some(self.inner.clock.now());
+        self.inner.guard.kill();
     }
 
-    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        self.run(|this| async move { Postgres::barrier(&this, epoch).await }).await
-    }
-
-    async fn running_ddl(&self, min_age: std::time::Duration) -> Result<Option<String>, EngineError> {
-        self.run(|this| async move { this.running_ddl(min_age).await }).await
+    fn extend_deadline(&self, deadline: Moment) {
+        *self.inner.deadline() = Some(deadline);
+        self.inner.guard.extend_deadline(deadline);
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {
@@ -432,53 +429,171 @@ impl Engine for PostgresEngine {
         self.run(|this| async move { this.stop().await }).await
     }
 
-    fn kill(&self) {
-        *self.inner.deadline() = Some(self.inner.clock.now());
-        self.inner.guard.kill();
+    /// A fast shutdown sends all WAL to the standbys first.
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.stop().await
     }
 
-    fn extend_deadline(&self, deadline: Moment) {
-        *self.inner.deadline() = Some(deadline);
-        self.inner.guard.extend_deadline(deadline);
+    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.barrier(epoch).await
+    }
+}
+
+#[async_trait]
+impl SwitchoverChecks for PostgresEngine {
+    /// A standby replays a long write before its commit.
+    async fn await_writes(&self) -> Result<Option<String>, EngineError> {
+        Ok(None)
     }
 
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.inner.guard.state()
+    async fn running_ddl(&self, min_age: std::time::Duration) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.running_ddl(min_age).await }).await
     }
 
-    async fn is_verification_due(&self) -> bool {
-        self.run(|this| async move { this.is_verification_due().await }).await
+    fn has_unchecked_ddl(&self) -> bool {
+        false
     }
 
-    async fn verify(
-        &self,
-        max_bytes_per_s: Option<u64>,
-        progress: &watch::Sender<Verification>,
-    ) -> Result<(), EngineError> {
-        let (this, progress) = (self.inner(), progress.clone());
-        self.threads.run(async move { this.verify(max_bytes_per_s, &progress).await }).await
+    async fn has_unlogged(&self) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.unlogged_tables().await.map(|all| !all.is_empty()) }).await
     }
 
-    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
-        self.run(|this| async move { this.diagnose().await }).await
+    async fn keep_unlogged(&self, is_patient: bool) -> Result<(), EngineError> {
+        self.run(|this| async move { this.keep_unlogged(is_patient).await }).await
     }
 
-    async fn versions(&self) -> Versions {
-        self.run(|this| async move { this.versions().await.unwrap_or_default() }).await
+    async fn release_unlogged(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.release_unlogged(&this.new_session().await?).await }).await
+    }
+}
+
+#[async_trait]
+impl Connections for PostgresEngine {
+    async fn connect(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
+        let stream = LocalStream::connect(self.client_socket()).await?;
+        let database = self.inner.database_pid().map_err(std::io::Error::other)?;
+        let stream = self.inner.filter_login(&self.threads, database, origin, Box::new(stream));
+        Ok(self.inner.gate.guard(database, stream))
     }
 
-    async fn measure(&self) -> Option<Measurements> {
-        self.inner.measure(&self.threads).await
+    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
+        self.threads.run(self.inner().read_offset(role)).await
     }
 
-    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
-        self.inner.standby_flush_time(&self.threads).await
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(PostgresProbe(self.inner.credentials.clone())))
     }
 
-    async fn commit_times(&self) -> Option<CommitTimes> {
-        self.inner.commit_times(&self.threads).await
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
     }
 
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        let this = self.inner();
+        if request == PeerRequest::LogicalSlots {
+            let outcome = self.threads.run(async move { this.mirror_slots(stream).await }).await;
+            tracing::debug!(%from, ?outcome, "the lists of logical slots have ended");
+        } else if request == PeerRequest::Copy {
+            let outcome = self.threads.run(async move { this.send_catalogs(stream).await }).await;
+            tracing::debug!(%from, ?outcome, "a node has asked for the catalogs of an upgrade");
+        } else if request == PeerRequest::Compare
+            && let Err(error) = self.threads.run(async move { this.serve_comparison(stream).await }).await
+        {
+            tracing::info!(%from, %error, "the comparison with another node's copy has ended");
+        }
+    }
+
+    async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        let (this, members) = (self.inner(), members.clone());
+        self.threads.run(async move { this.set_members(&members).await }).await
+    }
+
+    async fn admit_only(&self, members: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
+        let (this, members) = (self.inner(), members.clone());
+        self.threads.run(async move { this.admit_only(&members).await }).await
+    }
+}
+
+#[async_trait]
+impl ClientSessions for PostgresEngine {
+    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+        self.run(|this| async move { this.activity().await }).await
+    }
+
+    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
+        self.run(|this| async move { this.end_session(id, only_statement).await }).await
+    }
+
+    /// A cancel request needs no help: the endpoints route it by its key.
+    async fn kill_session(&self, _: KillRequest) -> Result<KillOutcome, EngineError> {
+        Ok(KillOutcome::Unknown)
+    }
+
+    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
+        self.run(|this| async move { this.delay_commits(delay).await }).await
+    }
+
+    async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
+        let (this, user) = (self.inner(), user.to_owned());
+        self.threads.run(async move { this.password_hashes(&user).await }).await
+    }
+
+    async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
+        let tables = self.run(|this| async move { this.oversized_tables().await }).await?;
+        Ok(tables.into_iter().map(|one| one.database).collect())
+    }
+
+    fn adopt_client(&self, connection: BoxStream) -> Option<BoxStream> {
+        let database = self.inner.database_pid().ok()?;
+        Some(self.inner.gate.of(database)?.guard(self.inner.guard_commits(database, connection, true)))
+    }
+}
+
+#[async_trait]
+impl Passwords for PostgresEngine {
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        self.inner.credentials.replace(credentials);
+        None
+    }
+
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.load_credentials().await }).await
+    }
+
+    async fn set_app_password(&self, _keeps_old: bool) -> Result<(), EngineError> {
+        self.run(|this| async move { this.set_app_password().await }).await
+    }
+}
+
+#[async_trait]
+impl Parameters for PostgresEngine {
+    async fn validate_settings(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.validate_settings(&this.parameters()).await }).await
+    }
+
+    fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
+        let tuning = &mut *self.inner.tuning();
+        tuning.loaded_with.take_if(|_| tuning.fitted != defaults);
+        (tuning.fitted, tuning.replay_memory) = (defaults, replay_memory);
+    }
+
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+        let (this, settings) = (self.inner(), settings.clone());
+        self.threads.run(async move { in_time(this.judge_settings(&settings)).await }).await
+    }
+
+    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
+        let (this, settings) = (self.inner(), settings.clone());
+        self.threads.run(async move { in_time(this.reconfigure(&settings)).await }).await
+    }
+
+    async fn altered_settings(&self) -> Result<BTreeMap<String, String>, EngineError> {
+        self.run(|this| async move { altered::read(&this.paths.data) }).await
+    }
+}
+
+#[async_trait]
+impl Accounts for PostgresEngine {
     async fn applications(&self) -> Result<Applications, EngineError> {
         self.run(|this| async move { this.applications().await }).await
     }
@@ -492,90 +607,6 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { this.change_applications(&change, &password).await }).await
     }
 
-    async fn allow_extensions(&self, names: &[String]) -> Result<(), EngineError> {
-        let (this, names) = (self.inner(), names.to_vec());
-        self.threads.run(async move { this.allow_extensions(&names).await }).await
-    }
-
-    async fn client_login_error(&self) -> Option<String> {
-        self.run(|this| async move { this.client_login_error().await }).await
-    }
-
-    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
-        self.inner.credentials.replace(credentials);
-        None
-    }
-
-    async fn load_credentials(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.load_credentials().await }).await
-    }
-
-    async fn set_app_password(&self, _keeps_old: bool) -> Result<(), EngineError> {
-        self.run(|this| async move { this.set_app_password().await }).await
-    }
-
-    async fn password_hashes(&self, user: &str) -> Result<Vec<String>, EngineError> {
-        let (this, user) = (self.inner(), user.to_owned());
-        self.threads.run(async move { this.password_hashes(&user).await }).await
-    }
-
-    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(PostgresProbe(self.inner.credentials.clone())))
-    }
-
-    async fn delay_commits(&self, delay: std::time::Duration) -> Result<(), EngineError> {
-        self.run(|this| async move { this.delay_commits(delay).await }).await
-    }
-
-    async fn connect(&self) -> std::io::Result<BoxStream> {
-        self.connect_client(ClientOrigin::default()).await
-    }
-
-    async fn connect_client(&self, origin: ClientOrigin) -> std::io::Result<BoxStream> {
-        let stream = LocalStream::connect(self.client_socket()).await?;
-        let database = self.inner.database_pid().map_err(std::io::Error::other)?;
-        let stream = self.inner.filter_login(&self.threads, database, origin, Box::new(stream));
-        Ok(self.inner.gate.guard(database, stream))
-    }
-
-    fn adopt_client(&self, connection: BoxStream) -> Option<BoxStream> {
-        let database = self.inner.database_pid().ok()?;
-        Some(self.inner.gate.of(database)?.guard(self.inner.guard_commits(database, connection, true)))
-    }
-
-    async fn hidden_state(&self) -> Result<Vec<String>, EngineError> {
-        let tables = self.run(|this| async move { this.oversized_tables().await }).await?;
-        Ok(tables.into_iter().map(|one| one.database).collect())
-    }
-
-    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
-        self.run(|this| async move { this.unlogged_obstacle().await }).await
-    }
-
-    async fn release_unlogged(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.release_unlogged(&this.new_session().await?).await }).await
-    }
-
-    async fn has_unlogged(&self) -> Result<bool, EngineError> {
-        self.run(|this| async move { this.unlogged_tables().await.map(|all| !all.is_empty()) }).await
-    }
-
-    async fn keep_unlogged(&self, is_patient: bool) -> Result<(), EngineError> {
-        self.run(|this| async move { this.keep_unlogged(is_patient).await }).await
-    }
-
-    async fn read_offset(&self, role: trine_engine_core::Role) -> Result<u64, EngineError> {
-        self.threads.run(self.inner().read_offset(role)).await
-    }
-
-    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
-        self.run(|this| async move { this.activity().await }).await
-    }
-
-    async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
-        self.run(|this| async move { this.end_session(id, only_statement).await }).await
-    }
-
     async fn grant_right(
         &self,
         user: &str,
@@ -586,14 +617,76 @@ impl Engine for PostgresEngine {
         self.threads.run(async move { this.grant_right(&user, &databases, right).await }).await
     }
 
+    async fn allow_extensions(&self, names: &[String]) -> Result<(), EngineError> {
+        let (this, names) = (self.inner(), names.to_vec());
+        self.threads.run(async move { this.allow_extensions(&names).await }).await
+    }
+
+    /// A role is not tied to a host.
+    async fn misplaced_accounts(&self, _: bool) -> Result<Vec<Finding>, EngineError> {
+        Ok(Vec::new())
+    }
+}
+
+#[async_trait]
+impl Verifier for PostgresEngine {
+    async fn is_verification_due(&self, _: std::time::Duration) -> bool {
+        self.run(|this| async move { this.is_verification_due().await }).await
+    }
+
+    async fn verify(
+        &self,
+        max_bytes_per_s: Option<u64>,
+        progress: &watch::Sender<Verification>,
+    ) -> Result<(), EngineError> {
+        let (this, progress) = (self.inner(), progress.clone());
+        self.threads.run(async move { this.verify(max_bytes_per_s, &progress).await }).await
+    }
+
+    /// DDL reaches the standbys as WAL, so its result is the same everywhere.
+    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl Diagnostics for PostgresEngine {
+    async fn measure(&self) -> Option<Measurements> {
+        self.inner.measure(&self.threads).await
+    }
+
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        self.inner.commit_times(&self.threads).await
+    }
+
+    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
+        self.inner.standby_flush_time(&self.threads).await
+    }
+
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        self.run(|this| async move { this.diagnose().await }).await
+    }
+
+    async fn client_error(&self) -> Option<String> {
+        self.run(|this| async move { this.client_error().await }).await
+    }
+
+    async fn client_login_error(&self) -> Option<String> {
+        self.run(|this| async move { this.client_login_error().await }).await
+    }
+
+    async fn check_version(&self, _: &str) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        self.run(|this| async move { this.unlogged_obstacle().await }).await
+    }
+
     fn outside_folders(&self) -> BTreeSet<PathBuf> {
         let data = &self.inner.paths.data;
         let spaces = std::fs::read_dir(data.join(super::tablespaces::LINKS)).into_iter().flatten().flatten();
         let links = spaces.map(|entry| entry.path()).chain([data.join("pg_wal")]);
         links.filter_map(|link| Some(link.parent()?.join(std::fs::read_link(&link).ok()?))).collect()
-    }
-
-    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
-        TcpStream::connect(other.address).await.map(drop)
     }
 }

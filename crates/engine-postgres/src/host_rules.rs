@@ -207,10 +207,12 @@ mod tests {
         let rules: Vec<_> = lines.iter().map(|line| HostRule::parse(line).unwrap().unwrap()).collect();
         let words: Vec<&str> = client.split(' ').collect();
         let login = Login { database: words[0].into(), user: words[1].into(), is_physical: false };
-        let mut origin = ClientOrigin::default();
-        origin.address = Some((words[2].parse::<IpAddr>().unwrap(), 1).into());
-        origin.is_encrypted = words.len() > 3;
-        origin.certificate = words.get(3).filter(|name| **name != "tls").map(|name| (*name).to_owned());
+        let origin = ClientOrigin {
+            address: Some((words[2].parse::<IpAddr>().unwrap(), 1).into()),
+            is_encrypted: words.len() > 3,
+            certificate: words.get(3).filter(|name| **name != "tls").map(|name| (*name).to_owned()),
+            ..ClientOrigin::default()
+        };
         let groups = if words[1] == "ann" { vec!["ann".into(), "staff".into()] } else { Vec::new() };
         let role = RoleFacts { groups, has_md5_hash: words[1] == "old" };
         judge(&rules, &login, &origin, &role).err().unwrap_or("ok".into())

@@ -1,7 +1,6 @@
 //! The configuration of the engine on this node.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use trine_description::DatabaseSpec;
 use trine_engine_core::guard::GuardCommand;
@@ -19,8 +18,6 @@ pub struct VolumeConfig {
     pub spec: DatabaseSpec,
     /// The settings of the volume.
     pub settings: VolumeSettings,
-    /// The time from one comparison of the copies to the next. `None`: the copies are never compared.
-    pub verify_every: Option<Duration>,
     /// The command that starts a guard.
     pub guard: GuardCommand,
     /// The identity of the cluster's first copy. No other cluster's volume has the same number.

@@ -1,6 +1,6 @@
 //! The engine for any other database: it replicates the volume that contains the database's files.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -11,13 +11,16 @@ use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, CommitTimes, CopyId, CopyState, Credentials, Engine, EngineError,
-    EpochHistory, FetchedBackup, Finding, FollowOutcome, Inspection, Measurements, PeerConnector,
-    PeerRequest, PendingRestart, ProcessState, Progress, ReplicaDatabase, ReplicaOptions, ReplicationStopped,
-    Role, Sealed, SyncSetting, Upstream, Verification, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CommitTimes, Connections, CopyId, CopyState, Credentials, DataOrigin,
+    Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup, Finding, FollowOutcome,
+    Inspection, Measurements, Observation, OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest,
+    PendingRestart, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication,
+    ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
-use trine_protocol::{DrillRows, DrillRowsRequest, Epoch, Moment, NodeName};
+use trine_protocol::{
+    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
+};
 use trine_volume::{VolumeDamage, detach_stale_mounts, replication};
 
 use super::backup::VolumeBackups;
@@ -89,14 +92,6 @@ impl VolumeEngine {
 
 #[async_trait]
 impl Engine for VolumeEngine {
-    fn kind(&self) -> &'static str {
-        "volume"
-    }
-
-    fn has_atomic_rewind(&self) -> bool {
-        true
-    }
-
     fn set_peers(&self, neighbours: Arc<dyn PeerConnector>) {
         let _ = self.inner.neighbours.set(neighbours);
     }
@@ -110,69 +105,43 @@ impl Engine for VolumeEngine {
         Some(Arc::new(VolumeReplica::new(config.clone(), paths.copy.clone(), options, Arc::clone(clock))))
     }
 
-    async fn serve(&self, from: &NodeName, ask: PeerRequest, stream: BoxStream) {
-        let Ok(volume) = self.inner.volume() else { return };
-        let from = from.clone();
-        let threads = if ask == PeerRequest::Log { &self.inner.log_threads } else { &self.inner.threads };
-        let work = async move {
-            let served = match ask {
-                PeerRequest::Log => replication::send_log(&volume, &from, stream).await,
-                PeerRequest::Copy => replication::send_copy(&volume, from.as_str(), stream).await,
-                PeerRequest::Progress
-                | PeerRequest::Compare
-                | PeerRequest::Nothing
-                | PeerRequest::TableFiles
-                | PeerRequest::LogicalSlots
-                | PeerRequest::MemoryTable => Ok(()),
-            };
-            if let Err(error) = served {
-                tracing::debug!(%from, ?ask, %error, "a stream to another node has ended");
-            }
-        };
-        threads.run(work).await;
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts::default()
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
         self.run(|this| async move { this.attach().await }).await
     }
 
+    async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        let from = from.to_owned();
+        self.run(|this| async move { this.adopt(&from) }).await
+    }
+}
+
+#[async_trait]
+impl Observation for VolumeEngine {
+    fn kind(&self) -> &'static str {
+        "volume"
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        true
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.inner.process.subscribe()
+    }
+
     async fn inspect(&self) -> Inspection {
         self.inner.inspect()
     }
 
-    async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
-        self.run(|this| async move { this.identity() }).await
-    }
-
-    async fn bootstrap(&self) -> Result<CopyId, EngineError> {
-        self.run(|this| async move { this.bootstrap() }).await
-    }
-
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        let from = from.to_owned();
-        self.run(|this| async move { this.adopt(&from) }).await
-    }
-
-    async fn start(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.start().await }).await
-    }
-
-    async fn seal(&self) -> Result<Sealed, EngineError> {
-        self.run(|this| async move { this.seal().await }).await.map(Sealed::at)
-    }
-
-    async fn promote(
-        &self,
-        epoch: Epoch,
-        _members: &BTreeSet<NodeName>,
-        _: Sealed,
-    ) -> Result<(), EngineError> {
-        self.run(|this| async move { this.promote(epoch).await }).await
-    }
-
-    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        Ok(())
-    }
+    fn request_progress(&self) {}
 
     async fn history(&self) -> Result<EpochHistory, EngineError> {
         let volume = self.inner.volume()?;
@@ -184,6 +153,83 @@ impl Engine for VolumeEngine {
                 needed: Role::Primary,
             }),
         }
+    }
+
+    fn damage(&self) -> Option<String> {
+        let open = self.inner.open_state();
+        open.volume.as_ref().map_or_else(|| open.damage.describe(), |volume| volume.damage().describe())
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        None
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        self.inner.open_state().end_reason.clone()
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        None
+    }
+
+    async fn versions(&self) -> Versions {
+        let database =
+            self.run(|this| async move { trine_description::program_fingerprint(&this.config.spec).await });
+        Versions { database: database.await }
+    }
+
+    /// Opens a stream between the agents, because the log of the volume takes the same way.
+    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
+        let neighbours = self.inner.neighbours().map_err(std::io::Error::other)?;
+        neighbours.open(&other.node, PeerRequest::Nothing).await.map(drop)
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for VolumeEngine {
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.run(|this| async move { this.barrier(epoch).await }).await
+    }
+}
+
+#[async_trait]
+impl Replication for VolumeEngine {
+    async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
+        self.run(|this| async move { this.identity() }).await
+    }
+
+    async fn bootstrap(&self) -> Result<CopyId, EngineError> {
+        self.run(|this| async move { this.bootstrap() }).await
+    }
+
+    async fn start(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.start().await }).await
+    }
+
+    async fn seal(&self) -> Result<Sealed, EngineError> {
+        self.run(|this| async move { this.seal().await }).await.map(Sealed::at)
+    }
+
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        Ok(None)
+    }
+
+    async fn promote(
+        &self,
+        epoch: Epoch,
+        _members: &BTreeSet<NodeName>,
+        _: Sealed,
+    ) -> Result<(), EngineError> {
+        self.run(|this| async move { this.promote(epoch).await }).await
+    }
+
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        self.inner.volume()?.set_sync(setting);
+        Ok(())
+    }
+
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
     async fn follow(
@@ -219,6 +265,10 @@ impl Engine for VolumeEngine {
         self.run(|this| async move { this.append_log(log).await }).await
     }
 
+    async fn check_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     async fn discard_new_copy(&self) -> Result<(), EngineError> {
         self.run(|this| async move {
             let _one = this.copy_lock.lock().await;
@@ -252,37 +302,10 @@ impl Engine for VolumeEngine {
         let progress = progress.clone();
         self.run(|this| async move { this.rebuild_from_backup(backup, &progress).await }).await
     }
+}
 
-    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
-        self.inner.volume()?.set_sync(setting);
-        Ok(())
-    }
-
-    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        self.run(|this| async move { this.barrier(epoch).await }).await
-    }
-
-    async fn prepare_stop(&self) -> Result<(), EngineError> {
-        Ok(())
-    }
-
-    async fn stalled(&self, limit: std::time::Duration) {
-        use trine_engine_core::common::work_watch::stalled;
-        self.run(|this| async move { stalled(|| Some(this.instance.pids()?.1), limit).await }).await;
-    }
-
-    async fn stop(&self) -> Result<(), EngineError> {
-        self.run(|this| async move { this.stop().await }).await
-    }
-
-    async fn hand_over_without_checkpoint(&self, _: Epoch) -> Result<(), EngineError> {
-        // The volume still ends cleanly, so the standbys also get what the database has not synced.
-        if let (_, Some(serving)) = self.inner.open_volume() {
-            serving.kill_database();
-        }
-        self.stop().await
-    }
-
+#[async_trait]
+impl Fencing for VolumeEngine {
     fn kill(&self) {
         const WHY: &str = "the node is fenced";
         let (volume, serving) = self.inner.open_volume();
@@ -301,25 +324,108 @@ impl Engine for VolumeEngine {
         self.inner.instance.extend_deadline(deadline);
     }
 
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.inner.process.subscribe()
+    async fn prepare_stop(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
-    fn exit_reason(&self) -> Option<String> {
-        self.inner.open_state().end_reason.clone()
+    fn is_stop_slow(&self) -> bool {
+        false
     }
 
-    fn damage(&self) -> Option<String> {
-        let open = self.inner.open_state();
-        open.volume.as_ref().map_or_else(|| open.damage.describe(), |volume| volume.damage().describe())
+    async fn stalled(&self, limit: std::time::Duration) {
+        use trine_engine_core::common::work_watch::stalled;
+        self.run(|this| async move { stalled(|| Some(this.instance.pids()?.1), limit).await }).await;
     }
 
-    async fn is_verification_due(&self) -> bool {
-        self.is_verification_due_every(self.inner.config.verify_every).await
+    async fn stop(&self) -> Result<(), EngineError> {
+        self.run(|this| async move { this.stop().await }).await
     }
 
-    async fn is_verification_due_every(&self, every: Option<std::time::Duration>) -> bool {
-        let Some(every) = every else { return false };
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.stop().await
+    }
+
+    async fn hand_over_without_checkpoint(&self, _: Epoch) -> Result<(), EngineError> {
+        // The volume still ends cleanly, so the standbys also get what the database has not synced.
+        if let (_, Some(serving)) = self.inner.open_volume() {
+            serving.kill_database();
+        }
+        self.stop().await
+    }
+}
+
+#[async_trait]
+impl Connections for VolumeEngine {
+    /// trine does not know this database's logins, so only the endpoint's own rules apply.
+    async fn connect(&self, _: ClientOrigin) -> std::io::Result<BoxStream> {
+        self.inner.instance.connect().await
+    }
+
+    /// A standby runs no database, so all reads go to the primary.
+    async fn read_offset(&self, _: Role) -> Result<u64, EngineError> {
+        Err(EngineError::NotRunning)
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        Some(Arc::new(VolumeProbe(self.inner.config.spec.health.check.clone())))
+    }
+
+    async fn drill_rows(&self, request: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        self.run(|this| async move { crate::drill_rows::answer(this.volume()?, request).await }).await
+    }
+
+    async fn serve(&self, from: &NodeName, ask: PeerRequest, stream: BoxStream) {
+        let Ok(volume) = self.inner.volume() else { return };
+        let from = from.clone();
+        let threads = if ask == PeerRequest::Log { &self.inner.log_threads } else { &self.inner.threads };
+        let work = async move {
+            let served = match ask {
+                PeerRequest::Log => replication::send_log(&volume, &from, stream).await,
+                PeerRequest::Copy => replication::send_copy(&volume, from.as_str(), stream).await,
+                PeerRequest::Progress
+                | PeerRequest::Compare
+                | PeerRequest::Nothing
+                | PeerRequest::TableFiles
+                | PeerRequest::LogicalSlots
+                | PeerRequest::MemoryTable => Ok(()),
+            };
+            if let Err(error) = served {
+                tracing::debug!(%from, ?ask, %error, "a stream to another node has ended");
+            }
+        };
+        threads.run(work).await;
+    }
+
+    async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// The log passes through the agents, which check the certificates.
+    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Passwords for VolumeEngine {
+    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
+        let is_new = credentials.app != self.inner.config.spec.placeholders.password;
+        is_new.then(|| PendingRestart::Agent("the new password".to_owned()))
+    }
+
+    /// The database gets its password at its start: see `set_credentials`.
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn set_app_password(&self, _: bool) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Verifier for VolumeEngine {
+    async fn is_verification_due(&self, every: std::time::Duration) -> bool {
         let (Some(volume), Some(_)) = self.inner.open_volume() else { return false };
         let now = self.inner.clock.wall();
         self.run(|_| blocking(move || verify::is_due(&volume, every, now))).await
@@ -336,6 +442,26 @@ impl Engine for VolumeEngine {
             verify::verify(&this.config.me, &volume, pace, this.clock.wall(), &seen).await
         };
         self.run(work).await
+    }
+
+    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl Diagnostics for VolumeEngine {
+    async fn measure(&self) -> Option<Measurements> {
+        self.inner.measure().await
+    }
+
+    async fn commit_times(&self) -> Option<CommitTimes> {
+        let times = self.inner.volume().ok()?.take_sync_times()?;
+        Some(CommitTimes { local: Some(times.local), replication: times.replication })
+    }
+
+    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
+        None
     }
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
@@ -373,47 +499,25 @@ impl Engine for VolumeEngine {
             .collect())
     }
 
+    async fn client_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn client_login_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn check_version(&self, _: &str) -> Result<(), EngineError> {
+        Ok(())
+    }
+
     async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
         let files = self.run(|this| async move { this.instance.written_files().await }).await;
         Ok(super::inspect::unreplicated_data(&files))
     }
 
-    async fn versions(&self) -> Versions {
-        let database =
-            self.run(|this| async move { trine_description::program_fingerprint(&this.config.spec).await });
-        Versions { database: database.await }
-    }
-
-    async fn measure(&self) -> Option<Measurements> {
-        self.inner.measure().await
-    }
-
-    async fn commit_times(&self) -> Option<CommitTimes> {
-        let times = self.inner.volume().ok()?.take_sync_times()?;
-        Some(CommitTimes { local: Some(times.local), replication: times.replication })
-    }
-
-    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
-        let is_new = credentials.app != self.inner.config.spec.placeholders.password;
-        is_new.then(|| PendingRestart::Agent("the new password".to_owned()))
-    }
-
-    async fn drill_rows(&self, request: DrillRowsRequest) -> Result<DrillRows, EngineError> {
-        self.run(|this| async move { crate::drill_rows::answer(this.volume()?, request).await }).await
-    }
-
-    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(VolumeProbe(self.inner.config.spec.health.check.clone())))
-    }
-
-    async fn connect(&self) -> std::io::Result<BoxStream> {
-        self.inner.instance.connect().await
-    }
-
-    /// Opens a stream between the agents, because the log of the volume takes the same way.
-    async fn check_reachable(&self, other: &Upstream) -> std::io::Result<()> {
-        let neighbours = self.inner.neighbours().map_err(std::io::Error::other)?;
-        neighbours.open(&other.node, PeerRequest::Nothing).await.map(drop)
+    fn outside_folders(&self) -> BTreeSet<std::path::PathBuf> {
+        BTreeSet::new()
     }
 }
 
@@ -453,7 +557,6 @@ mod tests {
             dir: dir.to_owned(),
             spec: table.check().unwrap().complete().unwrap().resolve(placeholders).unwrap(),
             settings: VolumeSettings::default(),
-            verify_every: None,
             guard: GuardCommand { program: "false".into(), args: Vec::new() },
             identity: 7,
         };

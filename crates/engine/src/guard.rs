@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use trine_description::container_holder;
-pub use trine_engine_core::guard::{DatabaseExit, GuardCommand, own_program};
+use trine_engine_core::guard::own_program;
 
 /// Runs a [guard](trine_engine_core::guard::main) to its end, or the holder of a container. `args` are the
 /// arguments after `guard`.

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use trine_config::{Config, EngineKind, Secrets};
 
-use crate::mysql::Dialect;
-use crate::{EngineError, database_spec, mysql, postgres};
+use crate::database_spec;
+use trine_engine_core::EngineError;
+use trine_engine_mysql::Dialect;
 
 /// The version of the installed database, and the file of its server. A volume has no such file: its version
 /// is the checksum of its program, or the id of its image.
@@ -35,11 +36,15 @@ pub fn refuse_unknown_version(config: &Config) -> Result<(), EngineError> {
 
 fn installed_server(config: &Config) -> Result<(String, PathBuf), EngineError> {
     let bin_dir = config.engine.bin_dir.as_deref();
-    let of = |dialect: Dialect| (dialect.newest_known(), mysql::installed_server(dialect, bin_dir));
+    let of =
+        |dialect: Dialect| (dialect.newest_known(), trine_engine_mysql::installed_server(dialect, bin_dir));
     let (newest, found) = match config.engine.kind {
         EngineKind::MySql => of(Dialect::MySql),
         EngineKind::MariaDb => of(Dialect::MariaDb),
-        _ => (postgres::NEWEST_KNOWN, postgres::installed_server(bin_dir, &config.data_dir())),
+        _ => (
+            trine_engine_postgres::NEWEST_KNOWN,
+            trine_engine_postgres::installed_server(bin_dir, &config.data_dir()),
+        ),
     };
     let (version, server) = found?;
     newest.check(&version, config.engine.allow_unknown_version).map(|()| (version, server))

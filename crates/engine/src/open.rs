@@ -6,14 +6,14 @@ use std::sync::Arc;
 
 use trine_clone::CloneFolder;
 use trine_config::{Config, EngineKind, Secrets};
+use trine_description::{DatabaseSpec, Placeholders};
+use trine_engine_core::guard::{GuardCommand, own_program};
+use trine_engine_core::{CopyId, Engine, EngineError};
+use trine_engine_mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
+use trine_engine_postgres::{PostgresConfig, PostgresEngine};
+use trine_engine_volume::{VolumeConfig, VolumeEngine};
 use trine_platform::Clock;
 use trine_volume::VolumeSettings;
-
-use crate::guard::{GuardCommand, own_program};
-use crate::mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
-use crate::postgres::{PostgresConfig, PostgresEngine};
-use crate::volume::{DatabaseSpec, Placeholders, VolumeConfig, VolumeEngine};
-use crate::{CopyId, Engine, EngineError};
 
 /// Creates the engine for a node's database from the configuration. Starts no process.
 ///
@@ -41,7 +41,9 @@ pub fn engine_in(
         return engine_in(dir, &config.clone().on_this_machine(), secrets, clock);
     }
     let engine = open(dir, config, secrets, clock)?;
-    engine.fit(config.fitted_parameters(), config.replay_memory());
+    if let Some(parameters) = engine.clone().optional_parts().parameters {
+        parameters.fit(config.fitted_parameters(), config.replay_memory());
+    }
     Ok(engine)
 }
 
@@ -119,7 +121,6 @@ fn open(
                 dir: dir.to_owned(),
                 spec,
                 settings: settings.unwrap_or_default(),
-                verify_every: config.volume.as_ref().and_then(|v| v.verify_every),
                 guard: GuardCommand { program, args: vec!["guard".to_owned()] },
                 identity: trine_volume::identity_of(&config.incarnation_id()),
             };

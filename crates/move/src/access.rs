@@ -1,6 +1,6 @@
 //! Reads the rules for logins of a running PostgreSQL.
 
-use trine_engine::postgres::{CHOOSE_RULES, former_rules};
+use trine_engine_postgres::{CHOOSE_RULES, former_rules};
 
 use crate::error::{MoveInError, answer};
 use crate::server::Server;

@@ -11,7 +11,6 @@ pub(crate) type MoveResult<T = ()> = Result<T, MoveInError>;
 /// Why a step has failed. It quotes no value of a row, and no password.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
-#[non_exhaustive]
 pub struct MoveInError {
     /// What has failed.
     pub message: String,

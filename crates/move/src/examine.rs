@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use trine_engine::mysql::move_checks::{of_data, of_old_server};
-use trine_engine::postgres::move_checks::{DATABASES, LIBRARIES, OF_EACH_DATABASE, OF_OLD_SERVER};
-use trine_engine::postgres::{NEWEST_KNOWN, missing_libraries};
 use trine_engine_core::{Finding, MoveCheck};
+use trine_engine_mysql::move_checks::{of_data, of_old_server};
+use trine_engine_postgres::move_checks::{DATABASES, LIBRARIES, OF_EACH_DATABASE, OF_OLD_SERVER};
+use trine_engine_postgres::{NEWEST_KNOWN, missing_libraries};
 use trine_protocol::MoveOrders;
 
 use crate::error::{MoveInError, MoveResult};

@@ -6,7 +6,6 @@ use trine_protocol::SiteSource;
 
 /// How a new cluster would follow a server.
 #[derive(Debug)]
-#[non_exhaustive]
 pub struct MovePlan {
     /// The name of the cluster's engine.
     pub engine: &'static str,

@@ -6,7 +6,6 @@ use std::path::Path;
 
 /// The resources of a machine, and how many nodes share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MachineSize {
     /// The memory in bytes, within the limit of the control group.
     pub memory: u64,

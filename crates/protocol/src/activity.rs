@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 /// The sessions and the costliest statements of one database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DatabaseActivity {
     /// All sessions except the cluster's own.
     pub sessions: Vec<DatabaseSession>,
@@ -37,7 +36,6 @@ impl DatabaseActivity {
 
 /// A session of a database.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct DatabaseSession {
     /// The database's own number for the session.
     pub id: u64,
@@ -65,7 +63,6 @@ pub struct DatabaseSession {
 
 /// All runs of statements that differ only in their values.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct StatementCost {
     /// The database in which they ran.
     pub database: String,

@@ -79,7 +79,6 @@ pub enum ApplicationChange {
 /// A right beyond the rows of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
 pub enum UserRight {
     /// To read the stream of changes.
     ChangeData,

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 /// Where a client comes from. The node of the database applies the rules for logins to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ClientOrigin {
     /// `None`: the endpoint is of a release that does not tell. No rule by address admits such a client.
     pub address: Option<SocketAddr>,

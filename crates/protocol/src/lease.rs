@@ -18,7 +18,6 @@ use crate::{Epoch, Moment, NodeName};
 pub struct Lease {
     epoch: Epoch,
     majority: usize,
-    length: Duration,
     /// For each voter: when the leases that this voter has granted run out.
     granted: BTreeMap<NodeName, Moment>,
 }
@@ -26,8 +25,8 @@ pub struct Lease {
 impl Lease {
     /// Returns a lease that no voter has granted yet.
     #[must_use]
-    pub fn new(epoch: Epoch, majority: usize, length: Duration) -> Self {
-        Self { epoch, majority, length, granted: BTreeMap::new() }
+    pub fn new(epoch: Epoch, majority: usize) -> Self {
+        Self { epoch, majority, granted: BTreeMap::new() }
     }
 
     /// Returns the epoch whose primary holds the lease.
@@ -36,13 +35,8 @@ impl Lease {
         self.epoch
     }
 
-    /// Records that `voter` granted a request that was sent at `sent`.
-    pub fn granted(&mut self, voter: &NodeName, sent: Moment) {
-        self.granted_for(voter, sent, self.length);
-    }
-
-    /// Like [`granted`](Self::granted), for a request with another length than the usual one.
-    pub fn granted_for(&mut self, voter: &NodeName, sent: Moment, length: Duration) {
+    /// Records that `voter` granted a lease of `length`, whose request was sent at `sent`.
+    pub fn granted(&mut self, voter: &NodeName, sent: Moment, length: Duration) {
         let until = self.granted.entry(voter.clone()).or_default();
         *until = (sent + lease_for_holder(length)).max(*until);
     }
@@ -71,16 +65,17 @@ mod tests {
         let (a, b, c): (NodeName, NodeName, NodeName) =
             ("a".parse().unwrap(), "b".parse().unwrap(), "c".parse().unwrap());
         let at = |ms: u64| Moment::from_nanos(ms * 1_000_000);
-        let mut lease = Lease::new(Epoch(1), 2, Duration::from_secs(1));
+        let mut lease = Lease::new(Epoch(1), 2);
+        let length = Duration::from_secs(1);
         assert!(!lease.is_valid(at(0)));
-        lease.granted(&a, at(100));
+        lease.granted(&a, at(100), length);
         assert_eq!(lease.until(), None);
-        lease.granted(&b, at(200));
+        lease.granted(&b, at(200), length);
         assert_eq!(lease.until(), Some(at(1090)));
-        lease.granted(&c, at(300));
-        lease.granted(&a, at(50));
+        lease.granted(&c, at(300), length);
+        lease.granted(&a, at(50), length);
         assert_eq!(lease.until(), Some(at(1190)));
-        lease.granted_for(&a, at(300), Duration::from_secs(4));
+        lease.granted(&a, at(300), Duration::from_secs(4));
         assert_eq!(lease.until(), Some(at(1290)), "one long grant is no majority");
     }
 }

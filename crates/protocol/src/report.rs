@@ -74,7 +74,6 @@ pub struct NodeReport {
 /// [`NodeReport`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ServiceReport {
     /// The members to whose agents this node has been unable to lead a client for a while.
     pub no_sessions: BTreeSet<NodeName>,

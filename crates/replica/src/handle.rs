@@ -112,7 +112,7 @@ impl ReplicaHandle {
         };
         match refusal {
             Some(why) => Err(io::Error::other(why)),
-            None => self.0.database.connect_client(origin).await,
+            None => self.0.database.connect(origin).await,
         }
     }
 

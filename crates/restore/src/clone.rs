@@ -9,6 +9,7 @@ use rustix::process::{Resource, getrlimit};
 use trine_agent::{NodeLock, install_copy};
 use trine_clone::{CloneFolder, CloneSource};
 use trine_config::{Config, SECRETS_FILE, Secrets, load_store_keys};
+use trine_engine_core::DataOrigin;
 use trine_platform::{BootClock, Clock};
 use trine_store::{HoldScope, NewHold, check_space};
 
@@ -60,7 +61,7 @@ impl<'a> CloneJob<'a> {
             let files = work.join(REPLAY);
             source.recover(&files, job.plan.log, progress).await.map_err(failed)?;
             source.stop_archiving(&files).map_err(failed)?;
-            engine.adopt(&files).await.map(drop).map_err(failed)
+            engine.adopt(&files, DataOrigin::Restore).await.map(drop).map_err(failed)
         })
         .await
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use trine_agent::SwitchError;
 use trine_clone::CloneError;
 use trine_config::ConfigError;
-use trine_engine::EngineError;
+use trine_engine_core::EngineError;
 use trine_protocol::NodeName;
 use trine_store::{BackupFetchError, Catalog, RestoreTarget, StoreError};
 

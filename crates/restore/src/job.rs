@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use trine_agent::{CatalogView, NodeLock, install_copy};
 use trine_config::{Config, SECRETS_FILE, Secrets};
-use trine_engine::Engine;
+use trine_engine_core::{DataOrigin, Engine};
 use trine_platform::BootClock;
 use trine_store::{BackupFetch, Catalog, RestorePlan, RestoreTarget, Store, check_space, free_space};
 
@@ -126,7 +126,7 @@ impl RestoreJob {
         if is_new_cluster {
             source.stop_archiving(&folder.replay()).map_err(failed)?;
         }
-        engine.adopt(&folder.replay()).await.map(drop).map_err(failed)
+        engine.adopt(&folder.replay(), DataOrigin::Restore).await.map(drop).map_err(failed)
     }
 }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use trine_agent::AgentError;
 use trine_config::ConfigError;
-use trine_engine::EngineError;
+use trine_engine_core::EngineError;
 use trine_platform::DiskError;
 use trine_store::StoreError;
 

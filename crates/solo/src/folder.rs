@@ -7,10 +7,10 @@
 //! | `kept-before-epoch-N/` | an earlier `node/`, which may have commits that the store lacks |
 //! | `lock`, `phase` | held by the running instance; what it does before its agent runs |
 
-use std::fs::{self, File, Permissions};
-use std::io;
+use std::fs::{File, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;

@@ -1,7 +1,7 @@
 //! A part of the fuzz target `store_objects`: the objects of a group of one. It takes any bytes, and panics
 //! if a result is wrong.
 
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::{Moment, Position};
 use trine_store::RestorePoint;
 

@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use trine_agent::{AgentError, StoreClaim};
 use trine_config::{Config, VolumeSection, load_store_keys};
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_platform::{Clock, error_chain};
 use trine_protocol::Position;
 use trine_store::{BucketError, GroupPlace, NewSeries, Store, StoreError};
@@ -207,7 +207,8 @@ impl SoloInstance {
         trine_agent::disks::check_all(config)?;
         let has_copy = config.copy_dir().try_exists().map_err(SoloError::file("read", &config.copy_dir()))?;
         let log_disk = trine_platform::log_disk(&config.dir);
-        let has_log = !trine_engine::has_lost_log(&config.copy_dir(), log_disk.as_deref());
+        let has_log =
+            !trine_engine_core::common::copy_log::has_lost_log(&config.copy_dir(), log_disk.as_deref());
         let disk = self.folder.record()?.filter(|_| has_copy && has_log);
         let served = keeper.served();
         let facts =
@@ -265,7 +266,7 @@ impl SoloInstance {
     ) -> Result<(), SoloError> {
         self.folder.set_phase(None);
         let (stop, heartbeat) = (shutdown.child_token(), self.runtimes.heartbeat.clone());
-        let agent = trine_agent::run_with(
+        let agent = trine_agent::run(
             trine_engine::engine,
             self.config.clone(),
             heartbeat,

@@ -1,6 +1,6 @@
 //! Decides where the data of a new holder comes from, and says what is lost.
 
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::{Epoch, Position};
 use trine_store::{Catalog, LogHistory, RestorePlan, RestorePoint, RestoreTarget, Store, StoreError};
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use trine_agent::{AgentError, fit_specification, hand_down};
 use trine_config::Config;
-use trine_engine::{Engine, ProcessState};
+use trine_engine_core::{Engine, ProcessState};
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, NodeSpecification};
 use trine_store::{BackupFetch, Catalog, RestorePlan, Store, StoreError};

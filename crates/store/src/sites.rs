@@ -14,7 +14,6 @@ pub(crate) const VISITS: &str = "sites/visits";
 
 /// What a site needs to use the data of the one that leads.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteAccess {
     /// The identity of the data.
     pub identity: u64,
@@ -58,7 +57,6 @@ impl fmt::Debug for SiteAccess {
 
 /// A claim as it is in the store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StoredClaim {
     /// Its place in the chain, from 1 on.
     pub number: u64,
@@ -78,7 +76,6 @@ impl StoredClaim {
 
 /// The end of the chain.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct SiteChain {
     /// The newest claim that was read.
     pub newest: Option<StoredClaim>,
@@ -91,7 +88,6 @@ pub struct SiteChain {
 /// What a following site tells the holder. A holder that reads this would read that site's claim, too.
 /// A replaced cluster answers the restore in the same way.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteVisit {
     /// The cluster's name.
     pub cluster: String,
@@ -192,24 +188,11 @@ impl Store {
         self.create_json(&name(lost.number), lost).await
     }
 
-    /// Adds a claim after `newest`. Does nothing if another claim has got this place.
+    /// Adds a claim after the number `last`, and returns it. `None`: another claim has got this place.
     ///
     /// # Errors
     /// The storage fails. The claim may or may not exist then.
     pub async fn add_site_claim(
-        &self,
-        newest: Option<&StoredClaim>,
-        claim: SiteClaim,
-        access: SiteAccess,
-    ) -> Result<(), StoreError> {
-        self.add_site_claim_after(newest.map_or(0, |newest| newest.number), claim, access).await.map(drop)
-    }
-
-    /// Adds a claim after the number `last`, and returns it. `None`: another claim has got this place.
-    ///
-    /// # Errors
-    /// Those of [`add_site_claim`](Self::add_site_claim).
-    pub async fn add_site_claim_after(
         &self,
         last: u64,
         claim: SiteClaim,
@@ -256,7 +239,7 @@ impl Store {
                 let writer = if has_sites { store.clone() } else { store.with_first_key() };
                 let (last, access) =
                     newest.as_ref().map(|c| (c.number, c.access.clone())).unwrap_or_default();
-                newest = match writer.add_site_claim_after(last, claim, access).await? {
+                newest = match writer.add_site_claim(last, claim, access).await? {
                     None => store.newest_site_claim(newest).await?,
                     added => added,
                 };

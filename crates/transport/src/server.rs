@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 use trine_platform::{
-    BootClock, BoxFuture, BoxStream, Clock, Listener, MoveToRuntime, PendingConnection, PendingConnections,
+    BoxFuture, BoxStream, Clock, Listener, MoveToRuntime, PendingConnection, PendingConnections,
     RateLimitedLog, RelaySlot, RelayThreads,
 };
 use trine_protocol::NodeName;
@@ -57,18 +57,6 @@ impl PeerServer {
     /// The caller's thread accepts the connections. A flood keeps this thread busy, so the thread must not
     /// have real-time priority.
     pub fn run(
-        listener: Box<dyn Listener>,
-        identity: Arc<Identity>,
-        service: Arc<dyn Service>,
-        relays: RelayThreads,
-        calls: Handle,
-        shutdown: CancellationToken,
-    ) -> BoxFuture<'static, ()> {
-        Self::run_with_clock(listener, identity, service, relays, calls, Arc::new(BootClock), shutdown)
-    }
-
-    /// Like [`Self::run`], with the patience of `clock`.
-    pub fn run_with_clock(
         listener: Box<dyn Listener>,
         identity: Arc<Identity>,
         service: Arc<dyn Service>,

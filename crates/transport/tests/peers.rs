@@ -116,6 +116,7 @@ impl TestServer {
             service.clone(),
             relays,
             Handle::current(),
+            Arc::new(trine_platform::BootClock),
             stop.clone(),
         ));
         Self { address, service, relay, stop, task }

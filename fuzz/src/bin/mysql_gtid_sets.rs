@@ -1,3 +1,3 @@
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| trine_engine::fuzzing::mysql_gtid_sets(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| trine_engine_mysql::fuzzing::mysql_gtid_sets(bytes));

@@ -10,7 +10,6 @@ use super::site_plan::SitePlan;
 
 /// What holds for a run beside the faults of its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct RunConditions {
     /// A rule, with its beginning and its end in milliseconds since the cluster first opened.
     pub firewall: Option<(FirewallRule, u64, u64)>,

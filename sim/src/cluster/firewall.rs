@@ -1,11 +1,10 @@
 //! Links that half work: a rule closes some ports of one node, in one direction and in one manner.
 
 use serde::{Deserialize, Serialize};
-use trine_agent::Ports;
+use trine_config::Ports;
 
 /// The ports to which a rule closes connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ClosedPorts {
     /// The port of the agents.
     Peer,
@@ -19,7 +18,6 @@ pub enum ClosedPorts {
 
 /// What a rule does to a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum FirewallManner {
     /// All packets vanish.
     Drop,
@@ -36,7 +34,6 @@ pub enum FirewallManner {
 
 /// A fault of one node's network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FirewallRule {
     node: usize,
     is_incoming: bool,

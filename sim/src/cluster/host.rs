@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use serde_json::Value;
-use trine_agent::{Config, Host, InstalledPrograms};
+use trine_agent::{Host, InstalledPrograms};
+use trine_config::Config;
 use trine_platform::{Blocking, Disk as _};
 use trine_protocol::{ClusterState, FeatureLevel, ProbedDisk, ReplacedPart, Replacement};
 use trine_store::Bucket;

@@ -16,6 +16,7 @@ mod checks;
 mod client;
 mod conditions;
 mod database;
+mod engine;
 mod entry;
 mod faults;
 mod firewall;

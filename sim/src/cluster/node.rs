@@ -9,8 +9,8 @@ use std::{fs, io};
 
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
-use trine_agent::{AgentError, Config, Machine, RestartReason, Secrets};
-use trine_config::{SECRETS_FILE, SPECIFICATION_FILE, STORE_KEY_FILE};
+use trine_agent::{AgentError, Machine, RestartReason};
+use trine_config::{Config, SECRETS_FILE, SPECIFICATION_FILE, STORE_KEY_FILE, Secrets};
 use trine_engine_core::Engine;
 use trine_platform::{Clock as _, Disk as _, RelayThreads};
 use trine_protocol::{NodeName, Patience};
@@ -196,8 +196,7 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
         let host = Arc::new(SimHost::start(DatabaseHandle { world: world.clone(), i }));
         let secrets = Secrets::load(&config.dir.join(SECRETS_FILE)).unwrap_or_else(|_| secrets.clone());
         let ended =
-            trine_agent::start_with_host(config.clone(), secrets, machine, host, CancellationToken::new())
-                .await;
+            trine_agent::start(config.clone(), secrets, machine, host, CancellationToken::new()).await;
         if let Err(AgentError::Restart(why @ (RestartReason::Reform { .. } | RestartReason::Superseded))) =
             &ended
             && config.store.is_some()

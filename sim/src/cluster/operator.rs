@@ -48,7 +48,7 @@ pub(super) async fn run(
 }
 
 pub(super) fn client(ca: &Path, nodes: usize) -> Result<Client, trine_api::ClientError> {
-    let port = trine_agent::Ports::default().api;
+    let port = trine_config::Ports::default().api;
     let urls: Vec<String> = (0..nodes).map(|i| format!("https://{}:{port}", address(i))).collect();
     Ok(Client::new(&urls, Some(TOKEN.to_owned()), Some(ca))?.with_network(Arc::new(SimNetwork::default())))
 }

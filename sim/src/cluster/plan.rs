@@ -135,7 +135,6 @@ pub enum Alteration {
 
 /// What the administrator does. The numbers are those of nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Chore {
     /// Changes settings or members.
     Alter(Alteration),

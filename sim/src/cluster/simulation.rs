@@ -11,7 +11,7 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
-use trine_agent::Ports;
+use trine_config::Ports;
 use turmoil::Sim;
 
 use super::administrator::Administrator;
@@ -20,14 +20,15 @@ use super::conditions::RunConditions;
 use super::database::Database;
 use super::machine::clock::SimClock;
 use super::machine::disk::SimDisk;
+use super::machine::entropy;
 use super::machine::links::Links;
-use super::node::{self, Folders, address, name};
-use super::operator::{self, RequestQueue};
+use super::node::{Folders, address, name};
+use super::operator::RequestQueue;
 use super::plan::{Fault, Plan, Step};
 use super::semisync::epoch_of_log;
-use super::trace::{self, Trace};
+use super::trace::Trace;
 use super::world::{MS, Machine, Shared, World, lock};
-use super::{checks, machine::entropy};
+use super::{checks, node, operator, trace};
 
 /// How long the cluster may take to open at the start, in milliseconds.
 const OPEN_TIMEOUT_MS: u64 = 30_000;

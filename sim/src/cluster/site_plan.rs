@@ -8,7 +8,6 @@ use super::plan::{Chore, Fault, Plan, TargetNode};
 
 /// What happens at one site. Durations are in milliseconds. A person repeats a refused command for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum SiteEvent {
     /// A fault, with its duration.
     Fault(Fault, u64),
@@ -44,7 +43,6 @@ pub enum SiteEvent {
 
 /// The plan of a run with two sites. Site 0 leads at first, and site 1 follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SitePlan {
     /// Each event after its time and its site, in the order of time.
     pub events: Vec<(u64, usize, SiteEvent)>,

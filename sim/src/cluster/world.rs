@@ -191,7 +191,7 @@ impl World {
     }
 
     fn log_filter(&self, standby: usize, up: usize) -> Option<FirewallManner> {
-        let (rule, ports) = (self.firewall?, trine_agent::Ports::default());
+        let (rule, ports) = (self.firewall?, trine_config::Ports::default());
         rule.applied_to(standby, up, if self.product.is_semisync() { ports.peer } else { ports.database })
             .filter(|manner| *manner != FirewallManner::Busy)
     }

@@ -45,7 +45,7 @@ impl ModelCluster {
             let Some(agent) = s.agent(i) else { continue };
             agent.voter = trine_protocol::Voter::restored(Some(promise), now, Duration::ZERO);
             if votes && agent.voter.renew(Epoch(epoch.into()), now, LEASE) == Grant::Granted {
-                lease.granted(&self.names[i], sent);
+                lease.granted(&self.names[i], sent, LEASE);
             }
         }
         let until = lease.until().unwrap_or(sent);
@@ -56,7 +56,7 @@ impl ModelCluster {
     }
 
     fn lease(&self, s: &State, i: usize, epoch: u8) -> Lease {
-        Lease::new(Epoch(epoch.into()), s.view(i).majority(), LEASE)
+        Lease::new(Epoch(epoch.into()), s.view(i).majority())
     }
 
     /// Returns `true` if `node` grants leases, as far as node `i` knows.
@@ -101,7 +101,7 @@ impl ModelCluster {
         if epoch_u8(lease.epoch()) != epoch {
             return;
         }
-        lease.granted(&self.names[voter], sent);
+        lease.granted(&self.names[voter], sent, LEASE);
         if let (Some(until), Db::Primary(db)) = (lease.until(), &mut node.db)
             && db.epoch == epoch
         {

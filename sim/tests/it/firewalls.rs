@@ -56,10 +56,11 @@ fn check(cases: impl IntoIterator<Item = Case>) {
         let steps = Vec::from_iter(moves.then_some(SWITCHOVER));
         let node = usize::from(matches!(role, Role::Primary | Role::Standby));
         let from = if moves { 3000 } else { 1000 };
-        let mut conditions = RunConditions::default();
-        conditions.firewall =
-            Some((FirewallRule::new(node, is_incoming, ports, manner), from, from + 17_000));
-        conditions.max_pause_ms = Some(MAX_PAUSE_MS);
+        let conditions = RunConditions {
+            firewall: Some((FirewallRule::new(node, is_incoming, ports, manner), from, from + 17_000)),
+            max_pause_ms: Some(MAX_PAUSE_MS),
+            ..RunConditions::default()
+        };
         let outcome = run(&plan(seed, product, &steps), &conditions);
         let pause = outcome.story.lines().find_map(|line| line.split_once("the worst client "));
         assert_eq!(outcome.story.contains("StartSwitchover"), moves, "{case:?}");
@@ -117,8 +118,7 @@ fn load_does_not_excuse_a_closed_port() {
 /// The lease of such a machine seems to run on after the pause. No write depends on that.
 #[test]
 fn a_machine_whose_clock_stops_with_it_loses_nothing() {
-    let mut conditions = RunConditions::default();
-    conditions.clocks_stop = true;
+    let conditions = RunConditions { clocks_stop: true, ..RunConditions::default() };
     let frozen = step(500, 4000, Fault::MachineFrozen(TargetNode::Primary));
     let outcome = run(&plan(1, Postgres, &[frozen]), &conditions);
     assert_eq!(outcome.failures, Vec::<String>::new());
@@ -191,9 +191,10 @@ mod very_slow {
             let plan = Plan::from_seed(seed as u64).with_product([Postgres, MariaDb, MySql][seed % 3]);
             let (ports, manner) =
                 ([Peer, Database][seed / 4 % 2], [Drop, Reject, DropNew, DropLarge][seed % 4]);
-            let mut conditions = RunConditions::default();
-            conditions.firewall =
-                Some((FirewallRule::new(seed / 8 % 3, seed % 5 > 0, ports, manner), 0, 15_000));
+            let conditions = RunConditions {
+                firewall: Some((FirewallRule::new(seed / 8 % 3, seed % 5 > 0, ports, manner), 0, 15_000)),
+                ..RunConditions::default()
+            };
             assert_eq!(run(&plan, &conditions).failures, Vec::<String>::new(), "seed {seed}");
         }
     }

@@ -17,8 +17,7 @@ fn reads_are_stale_unless_they_wait() {
     ];
     for product in [Product::Postgres, Product::MariaDb, Product::MySql] {
         let [eventual, strong] = [false, true].map(|waits| {
-            let mut conditions = RunConditions::default();
-            conditions.strong_reads = Some(waits);
+            let conditions = RunConditions { strong_reads: Some(waits), ..RunConditions::default() };
             runner.run_with(&plan(1, product, &steps), &conditions).unwrap()
         });
         assert!(eventual.failures.concat().contains("a strong read lacks"), "{product}: {eventual}");

@@ -85,15 +85,7 @@ pub(super) fn serve(
     let (service, relays) = (Arc::new(NodeService::new(node.clone())), relays.clone());
     let (calls, stop) = (heartbeat.clone(), closing.clone());
     listeners.peer.serve("peers", tasks, |listener| {
-        PeerServer::run_with_clock(
-            listener,
-            identity.clone(),
-            service,
-            relays,
-            calls,
-            node.clock.clone(),
-            stop,
-        )
+        PeerServer::run(listener, identity.clone(), service, relays, calls, node.clock.clone(), stop)
     });
     let mut tls = trine_api::tls_unless_loopback(config.listen, &config.node_cert(), &config.node_key())
         .map_err(|e| AgentError::Api(e.to_string()))?;

@@ -16,10 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Only the primary looks, because all nodes have the same accounts. `None`: its database does not say.
 pub(crate) async fn misplaced_accounts(node: &Node) -> Option<Vec<Finding>> {
-    if node.serving.epoch().is_none() {
-        return Some(Vec::new());
-    }
-    timeout(TIMEOUT, node.engine.misplaced_accounts(node.config().keeps_account_hosts())).await.ok()?.ok()
+    let (Some(accounts), Some(_)) = (&node.accounts, node.serving.epoch()) else { return Some(Vec::new()) };
+    timeout(TIMEOUT, accounts.misplaced_accounts(node.config().keeps_account_hosts())).await.ok()?.ok()
 }
 
 /// Never returns.

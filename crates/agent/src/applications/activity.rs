@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::timeout;
 use trine_api::{Activity, ApiError, EndSessionRequest, NodeActivity};
-use trine_config::EngineKind;
+use trine_engine_core::ClientSessions;
 use trine_protocol::{Actor, Change, DatabaseActivity, EventKind, Evidence, NodeName};
 
 use crate::endpoints::placed_sessions;
@@ -15,15 +15,14 @@ use crate::node::Node;
 const DATABASE_TIMEOUT: Duration = Duration::from_secs(4);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-fn refuse_volume(node: &Node) -> Result<(), ApiError> {
-    if node.config().engine.kind != EngineKind::Volume {
-        return Ok(());
-    }
-    Err(ApiError::wrong_use("on a volume, trine does not know the database's sessions: use `trine sql`"))
+const NO_SESSIONS: &str = "on a volume, trine does not know the database's sessions: use `trine sql`";
+
+fn sessions(node: &Node) -> Result<&dyn ClientSessions, ApiError> {
+    node.sessions.as_deref().ok_or_else(|| ApiError::wrong_use(NO_SESSIONS))
 }
 
 pub(crate) async fn activity(node: &Node) -> Result<Activity, ApiError> {
-    refuse_volume(node)?;
+    sessions(node)?;
     let state = node.state();
     let ask = async |name: &NodeName| {
         let answer = node.peers.call(name, "activity/own", &(), CALL_TIMEOUT).await;
@@ -35,8 +34,9 @@ pub(crate) async fn activity(node: &Node) -> Result<Activity, ApiError> {
 
 /// What this node's database does, with the addresses that the endpoints know.
 pub(crate) async fn own_activity(node: &Node) -> Result<DatabaseActivity, String> {
+    let sessions = node.sessions.as_ref().ok_or(NO_SESSIONS)?;
     let (found, placed) =
-        tokio::join!(timeout(DATABASE_TIMEOUT, node.engine.activity()), placed_sessions(node, node.me()));
+        tokio::join!(timeout(DATABASE_TIMEOUT, sessions.activity()), placed_sessions(node, node.me()));
     let mut found = found.map_err(|_| "its database does not answer")?.map_err(|error| error.chain())?;
     let placed: BTreeMap<u64, _> = placed.into_iter().map(|at| (at.backend.into(), at.client)).collect();
     for session in &mut found.sessions {
@@ -50,7 +50,7 @@ pub(crate) async fn end_session(
     request: EndSessionRequest,
     actor: Actor,
 ) -> Result<(), ApiError> {
-    refuse_volume(node)?;
+    sessions(node)?;
     if !node.state().members.contains_key(&request.node) {
         return Err(ApiError::wrong_use(format!(
             "{} is not a node of this cluster: see `trine top`",
@@ -65,7 +65,7 @@ pub(crate) async fn end_session_here(
     node: &Node,
     (request, actor): (EndSessionRequest, Actor),
 ) -> Result<(), ApiError> {
-    let ended = node.connections.end_session(request.id, request.only_statement).await;
+    let ended = sessions(node)?.end_session(request.id, request.only_statement).await;
     if !ended.map_err(|error| ApiError::failed(error.chain()))? {
         let EndSessionRequest { node, id, only_statement, .. } = request;
         return Err(ApiError::failed(match only_statement {

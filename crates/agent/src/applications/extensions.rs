@@ -6,16 +6,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_config::Config;
-use trine_engine_core::{EngineError, Inspection};
-
-use crate::node::Administering;
+use trine_engine_core::{Accounts, EngineError, Inspection};
 
 /// How soon an extension is found that somebody has installed or upgraded.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Never returns.
 pub(crate) async fn run_extension_list(
-    engine: Administering,
+    engine: Arc<dyn Accounts>,
     mut configs: watch::Receiver<Arc<Config>>,
     mut inspections: watch::Receiver<Inspection>,
 ) {

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use trine_api::{ApiError, ApplicationOutcome, ApplicationRequest, GrantRequest, Uris};
 use trine_config::EngineKind;
-use trine_engine_core::EngineError;
+use trine_engine_core::{Accounts, EngineError};
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
 use trine_protocol::{Actor, ApplicationChange, Applications, Change, EventKind, Evidence, FeatureLevel};
 use trine_transport::CallError;
@@ -42,17 +42,21 @@ pub(crate) async fn grant(
     ask_primary(node, "applications/grant", &(request, actor)).await
 }
 
+fn accounts(node: &Node) -> Result<Arc<dyn Accounts>, ApiError> {
+    node.accounts.clone().ok_or_else(|| {
+        ApiError::wrong_use(
+            "on a volume, trine replicates files and does not know the database's users or databases: manage \
+             them with the database's own client, for example in `trine sql`",
+        )
+    })
+}
+
 async fn ask_primary<T: DeserializeOwned>(
     node: &Node,
     method: &str,
     request: &(impl Serialize + Sync),
 ) -> Result<T, ApiError> {
-    if node.config().engine.kind == EngineKind::Volume {
-        return Err(ApiError::wrong_use(
-            "on a volume, trine replicates files and does not know the database's users or databases: manage \
-             them with the database's own client, for example in `trine sql`",
-        ));
-    }
+    accounts(node)?;
     let state = node.state();
     let primary = state.primary().ok_or_else(no_primary)?;
     if state.level < FeatureLevel::SPECIFICATION {
@@ -71,7 +75,7 @@ fn no_primary() -> ApiError {
 
 pub(crate) async fn list_here(node: &Node) -> Result<Applications, ApiError> {
     node.serving.epoch().ok_or_else(no_primary)?;
-    let mut all = node.engine.applications().await.map_err(|e| ApiError::failed(e.chain()))?;
+    let mut all = accounts(node)?.applications().await.map_err(|e| ApiError::failed(e.chain()))?;
     all.users.retain(|user| !is_reserved(&user.name));
     all.databases.retain(|database| !is_reserved(&database.name));
     Ok(all)
@@ -82,7 +86,7 @@ pub(crate) async fn change_here(
     (request, actor): (ApplicationRequest, Actor),
 ) -> Result<ApplicationOutcome, ApiError> {
     // The plan holds only if no other change comes in between.
-    let engine = node.administering.clone().lock_owned().await;
+    let (engine, lock) = (accounts(node)?, node.account_lock.clone().lock_owned().await);
     let present = list_here(node).await?;
     let steps = plan(&request.change, &present, node.config().engine.kind).map_err(ApiError::wrong_use)?;
     let password = choose_password(&steps, request.password).map_err(ApiError::wrong_use)?;
@@ -93,6 +97,7 @@ pub(crate) async fn change_here(
     let (this, secret) = (node.clone(), password.clone().unwrap_or_default());
     // A caller who gives up must leave neither half a change, nor a change without its event.
     let work = tokio::spawn(async move {
+        let _lock = lock;
         for step in steps {
             engine.change_applications(&step, &secret).await.map_err(change_failed)?;
             let (kind, text) = (EventKind::ConfigurationChange, step.to_string());
@@ -126,7 +131,7 @@ pub(crate) async fn grant_here(
     node: &Node,
     (GrantRequest { user, right, .. }, actor): (GrantRequest, Actor),
 ) -> Result<ApplicationOutcome, ApiError> {
-    let engine = node.administering.lock().await;
+    let (engine, _lock) = (accounts(node)?, node.account_lock.lock().await);
     let present = list_here(node).await?;
     let databases = &ordinary_user(&present, &user).map_err(ApiError::wrong_use)?.databases;
     if user == "app" && right == trine_protocol::UserRight::ChangeData {

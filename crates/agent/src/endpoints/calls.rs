@@ -136,7 +136,7 @@ pub(crate) async fn answer_session_call(
             let leaving: Vec<Target> = notice.nodes.iter().map(|name| target(node, name)).collect();
             let readers = join_all(leaving.iter().map(|target| reader.left(target)));
             let is_urgent = notice.until.is_some() || node.state().is_slow(from);
-            let prepared = writer.prepare_with_grace(epoch, if is_urgent { Duration::ZERO } else { GRACE });
+            let prepared = writer.prepare(epoch, if is_urgent { Duration::ZERO } else { GRACE });
             return response_body(&tokio::join!(prepared, timeout(PREPARE_TIMEOUT, readers)).0);
         }
         SessionCall::Placed(name) => {
@@ -171,11 +171,17 @@ pub(crate) async fn answer_session_call(
             return response_body(&confirm_listener(routes, epoch, &*node.clock).await);
         }
         SessionCall::PasswordHashes(user) => {
-            let stored = node.connections.password_hashes(&user).await.map_err(failed)?;
+            let stored = match &node.sessions {
+                Some(sessions) => sessions.password_hashes(&user).await.map_err(failed)?,
+                None => Vec::new(),
+            };
             return response_body(&[stored, trine_endpoint::heard_passwords(&user)].concat());
         }
         SessionCall::HiddenState => {
-            return response_body(&node.connections.hidden_state().await.map_err(failed)?);
+            return response_body(&match &node.sessions {
+                Some(sessions) => sessions.hidden_state().await.map_err(failed)?,
+                None => Vec::new(),
+            });
         }
         SessionCall::CancelKey(key) => {
             return response_body(&writer.cancel(&key).or_else(|| reader.cancel(&key)));
@@ -235,7 +241,7 @@ pub(super) async fn pause_own_sessions(node: &Node, epoch: Epoch) {
 async fn survey(node: &Node, endpoints: [&Endpoint; 3], nodes: &[NodeName]) -> (u64, Vec<EndingSession>) {
     let targets: Vec<Target> = nodes.iter().map(|name| target(node, name)).collect();
     let is_meant = |target: &Target| targets.contains(target);
-    let verdicts = join_all(endpoints.map(|endpoint| endpoint.survey_at(is_meant))).await;
+    let verdicts = join_all(endpoints.map(|endpoint| endpoint.survey(is_meant))).await;
     let (mut movable, mut ending) = (0, Vec::new());
     for (kind, verdicts) in
         [EndpointKind::Writer, EndpointKind::Reader, EndpointKind::Instance].iter().zip(verdicts)

@@ -63,7 +63,7 @@ impl NodeDialer {
                 // endpoint must end them.
                 let permit = permit.unwrap_or_else(|| Arc::new(move || serving.lease_until().is_none()));
                 return Ok(Backend::with_permit(
-                    self.node.connections.connect_client(preface.origin).await?,
+                    self.node.connections.connect(preface.origin).await?,
                     permit,
                 ));
             }

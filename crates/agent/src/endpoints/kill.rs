@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use trine_endpoint::Target;
+use trine_engine_core::EngineError;
 use trine_protocol::{KillOutcome, KillRequest, NodeName};
 
 use crate::node::Node;
@@ -42,7 +43,7 @@ pub(crate) async fn kill_reader(node: &Node, request: KillRequest) -> io::Result
     let Some((target, session)) = found else { return Ok(KillOutcome::Unknown) };
     let request = KillRequest { session, ..request };
     match target {
-        Target::Local => node.connections.kill_session(request).await.map_err(io::Error::other),
+        Target::Local => kill_here(node, request).await.map_err(io::Error::other),
         Target::Remote(other) => {
             node.peers.call(&other, "engine/kill", &request, KILL_TIMEOUT).await.map_err(io::Error::other)
         }
@@ -69,4 +70,10 @@ async fn kill_on_replica(node: &Node, name: &NodeName, request: &KillRequest) ->
     let mut answer = Vec::new();
     stream.take(64).read_to_end(&mut answer).await?;
     Ok(serde_json::from_slice(&answer)?)
+}
+
+/// Ends a session of this node's database, or its statement.
+pub(crate) async fn kill_here(node: &Node, request: KillRequest) -> Result<KillOutcome, EngineError> {
+    let Some(sessions) = &node.sessions else { return Ok(KillOutcome::Unknown) };
+    sessions.kill_session(request).await
 }

@@ -14,7 +14,7 @@ mod tests;
 
 pub(crate) use calls::{answer_session_call, placed_sessions};
 pub(crate) use dial::NodeDialer;
-pub(crate) use kill::kill_reader;
+pub(crate) use kill::{kill_here, kill_reader};
 pub(crate) use moves::{
     close_endpoints, drain_sessions, survey_sessions, switchover_moves, total_moves, vacate_database,
 };

@@ -59,7 +59,7 @@ pub(crate) async fn serve(
             };
         }
         let permit = admit(node, &preface).await?;
-        Ok((permit, node.connections.connect_client(preface.origin.clone()).await?))
+        Ok((permit, node.connections.connect(preface.origin.clone()).await?))
     };
     let (permit, backend) = match opened.await {
         Ok(opened) => opened,
@@ -106,7 +106,7 @@ pub(super) async fn connect_ahead(node: &Node, preface: &SessionPreface) -> io::
     if !is_successor(node, &node.state(), preface.epoch) || !crate::observe::is_readable(node) {
         return Err(io::Error::other("this node is not the successor"));
     }
-    node.connections.connect_client(preface.origin.clone()).await
+    node.connections.connect(preface.origin.clone()).await
 }
 
 /// Forwards a login until the epoch ends. No further byte passes before the session is [adopted](adopt).
@@ -137,7 +137,8 @@ pub(super) async fn adopt(
     let mut states = node.consensus.state();
     let _ = timeout(ANSWER_TIMEOUT, states.wait_for(|state| state.epoch >= epoch && state.is_open())).await;
     wait_for_listeners(&node.routes, epoch, &*node.clock).await;
-    let adopted = primary_permit(node, epoch).zip(node.connections.adopt_client(backend));
+    let permit = primary_permit(node, epoch);
+    let adopted = permit.zip(node.sessions.as_ref().and_then(|sessions| sessions.adopt_client(backend)));
     adopted.ok_or_else(|| io::Error::other(format!("this node is not the open primary of epoch {epoch}")))
 }
 

@@ -103,7 +103,7 @@ async fn a_session_may_not_outlive_the_role_of_its_database() {
 #[tokio::test(start_paused = true)]
 async fn readers_leave_a_standby_that_no_longer_streams_also_when_no_report_arrives() {
     let t = standby().await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     tokio::spawn(run_inspector(t.node.clone()));
     tokio::spawn(run_reporter(t.node.clone()));
     tokio::spawn(run_router(t.node.clone()));

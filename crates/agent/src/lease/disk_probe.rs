@@ -97,7 +97,7 @@ async fn probe_outside_folders(node: &Arc<Node>) {
 }
 
 fn outside_folders(node: &Node) -> BTreeSet<PathBuf> {
-    let (config, mut folders) = (node.config(), node.engine.outside_folders());
+    let (config, mut folders) = (node.config(), node.diagnostics.outside_folders());
     folders.extend(config.disk(DiskRole::Temp));
     // The data directory of a volume is a mount of the agent's own.
     if config.volume.is_none() {

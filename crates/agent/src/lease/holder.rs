@@ -90,7 +90,7 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
     let usual = Duration::from_millis(state.settings.lease_ms);
     let mut voters: BTreeMap<NodeName, Requests> =
         state.voters().map(|voter| (voter.clone(), Requests::default())).collect();
-    let mut lease = Lease::new(epoch, state.majority(), usual);
+    let mut lease = Lease::new(epoch, state.majority());
     let period = Duration::from_millis(state.settings.heartbeat_ms);
     let (mut choice, mut longest) = (LeaseChoice::default(), usual);
     let mut usual_lease = lease.clone();
@@ -139,10 +139,10 @@ async fn renew_epoch(node: &Arc<Node>, epoch: Epoch) {
                 match answer {
                     Some(Grant::Granted) => {
                         requests.granted = requests.granted.max(length);
-                        lease.granted_for(&voter, sent, length);
+                        lease.granted(&voter, sent, length);
                         // The grants of a majority, whatever their lengths, show how late the renewals are.
                         let before = usual_lease.until();
-                        usual_lease.granted(&voter, sent);
+                        usual_lease.granted(&voter, sent, usual);
                         if let Some(before) = before.filter(|before| Some(*before) != usual_lease.until()) {
                             let (now, due) = (node.clock.now(), before + period);
                             choice.record(now, (now + lease_for_holder(usual)).since(due));

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{Notify, watch};
 use trine_config::Config;
 use trine_consensus::Consensus;
-use trine_engine_core::{Inspection, Progress};
+use trine_engine_core::{Inspection, Observation, Progress, SyncBarrier};
 use trine_platform::Clock;
 use trine_protocol::{
     Actor, AlarmKind, ApplyOutcome, Change, ClusterState, Command, EventKind, Evidence, FeatureLevel,
@@ -19,9 +19,7 @@ use trine_protocol::{
 use trine_transport::Peers;
 
 use super::own_proof::OwnProof;
-use super::{
-    Barriers, ClusterView, Host, Observation, Saved, Serving, SiteState, StoreClaim, StoreState, TaskMetrics,
-};
+use super::{ClusterView, Host, Saved, Serving, SiteState, StoreClaim, StoreState, TaskMetrics};
 
 /// How long a proposal may take. After that, the caller checks the state again.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,7 +30,7 @@ pub(crate) struct Core {
     pub(crate) configs: watch::Sender<Arc<Config>>,
     pub(crate) host: Arc<dyn Host>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) engine: Observation,
+    pub(crate) engine: Arc<dyn Observation>,
     pub(crate) consensus: Arc<dyn Consensus>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) serving: Arc<Serving>,
@@ -53,7 +51,7 @@ pub(crate) struct Core {
     pub(crate) report_now: Notify,
     /// Those of the metrics that the tasks with real-time priority update.
     pub(crate) task_metrics: TaskMetrics,
-    pub(crate) barriers: Barriers,
+    pub(crate) barriers: Arc<dyn SyncBarrier>,
     /// The problems that a task has [set](Self::set_problem), with their texts.
     pub(crate) problems: watch::Sender<BTreeMap<AlarmKind, String>>,
 }

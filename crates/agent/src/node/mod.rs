@@ -8,7 +8,6 @@ mod core;
 mod disk_state;
 mod drill_queue;
 mod drill_store;
-mod duties;
 mod event_log;
 mod file_comparison;
 mod floor;
@@ -50,7 +49,10 @@ use tokio::sync::{Notify, watch};
 use trine_api::DrillStatus;
 use trine_config::Secrets;
 use trine_endpoint::Endpoint;
-use trine_engine_core::{EngineError, Inspection, ProcessState, Sealed, Upstream};
+use trine_engine_core::{
+    Accounts, ClientSessions, Connections, Diagnostics, EngineError, Fencing, Inspection, Parameters,
+    ProcessState, Replication, Sealed, SwitchoverChecks, Upstream,
+};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_protocol::{
     ClusterState, Condition, DisruptionPermit, Epoch, Goal, Moment, NodeName, Position, ProbedDisk,
@@ -68,10 +70,6 @@ pub(crate) use comparisons::{ComparisonReport, Comparisons};
 pub(crate) use disk_state::{DiskState, KnownDisks};
 pub(crate) use drill_queue::{DrillJob, DrillQueue};
 pub(crate) use drill_store::DrillStore;
-pub(crate) use duties::{
-    Administering, Barriers, Configuring, Connections, Fencing, Measuring, Observation, Replication,
-    Rotating, Trimming, Verifying,
-};
 pub(crate) use event_log::{EventLog, archive_events};
 pub(crate) use file_comparison::{FileComparison, FileFinding, Mismatch};
 pub use host::Host;
@@ -111,9 +109,15 @@ pub(crate) struct Node {
     pub(crate) operations: OperationState,
     /// The timer of the periodic tasks.
     pub(crate) ticks: Ticks,
-    pub(crate) fencing: Fencing,
-    pub(crate) connections: Connections,
-    pub(crate) administering: Arc<tokio::sync::Mutex<Administering>>,
+    pub(crate) fencing: Arc<dyn Fencing>,
+    pub(crate) connections: Arc<dyn Connections>,
+    pub(crate) diagnostics: Arc<dyn Diagnostics>,
+    pub(crate) parameters: Option<Arc<dyn Parameters>>,
+    pub(crate) accounts: Option<Arc<dyn Accounts>>,
+    pub(crate) sessions: Option<Arc<dyn ClientSessions>>,
+    pub(crate) switchover: Option<Arc<dyn SwitchoverChecks>>,
+    /// Held while users or databases are changed.
+    pub(crate) account_lock: Arc<tokio::sync::Mutex<()>>,
     pub(crate) voter: LocalVoter,
     /// The cluster's events on this node's disk.
     pub(crate) events: Arc<EventLog>,
@@ -348,10 +352,24 @@ impl Node {
     }
 
     /// Starts the database. Without a planned stop before, its copy is unproved from now on.
-    pub(crate) async fn start_database(&self, engine: &Replication) -> Result<(), EngineError> {
+    pub(crate) async fn start_database(&self, engine: &dyn Replication) -> Result<(), EngineError> {
         let is_down = *self.engine.process().borrow() == ProcessState::Stopped;
         self.proof.note_start(is_down, self.clock.wall_ms());
         engine.start().await
+    }
+
+    /// Waits for `work` until the database has [`stalled`](Fencing::stalled) for `limit`.
+    pub(crate) async fn while_working<T>(&self, limit: Duration, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.fencing.stalled(limit) => None,
+        }
+    }
+
+    /// See [`SwitchoverChecks::has_unchecked_ddl`].
+    pub(crate) fn has_unchecked_ddl(&self) -> bool {
+        self.switchover.as_ref().is_some_and(|checks| checks.has_unchecked_ddl())
     }
 
     /// Waits for a planned stop of the database, which keeps the proof of its copy.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
-use trine_engine_core::{Engine, MajorUpgrade};
+use trine_engine_core::MajorUpgrade;
 use trine_platform::{Disk, DiskError};
 use trine_protocol::{Change, ClusterState, NO_PRIMARY, NOT_OPEN, UpgradeStage, upgrade_order};
 
@@ -25,13 +25,13 @@ pub(crate) struct Upgrades {
 
 impl Upgrades {
     pub(crate) fn open(
-        engine: &dyn Engine,
+        major: Option<Arc<dyn MajorUpgrade>>,
         disk: &dyn Disk,
         has_program: bool,
         started_ms: u64,
     ) -> Result<Self, DiskError> {
         let number = disk.read(RESTARTED_FILE)?.and_then(|text| serde_json::from_slice(&text).ok());
-        let (major, restarted_for) = (engine.major_upgrade(), number.unwrap_or(0));
+        let restarted_for = number.unwrap_or(0);
         Ok(Self { major, has_program, started_ms, restarted_for, volume_program: OnceLock::new() })
     }
 }

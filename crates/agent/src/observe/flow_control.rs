@@ -54,7 +54,7 @@ impl FlowControl {
                 .filter(|(_, s)| s.is_replay_blocked)
                 .map(|(n, _)| n)
                 .collect(),
-            transactions: node.engine.transaction_count(),
+            transactions: seen.transaction_count,
         };
         // The numbers of transactions jump with an epoch, and that is no backlog.
         let (unit, at) = (node.engine.offset_unit(), |offset| Position { epoch: state.epoch, offset });
@@ -63,8 +63,8 @@ impl FlowControl {
         // An inspection without an answer says nothing of the standbys.
         if seen.role.is_some()
             && delay != seen.flow_delay
-            && let Ok(Err(error)) =
-                tokio::time::timeout(ENGINE_TIMEOUT, node.connections.delay_commits(delay)).await
+            && let Some(sessions) = &node.sessions
+            && let Ok(Err(error)) = tokio::time::timeout(ENGINE_TIMEOUT, sessions.delay_commits(delay)).await
         {
             tracing::warn!(error = error.chain(), "can't set the delay of flow control");
         }

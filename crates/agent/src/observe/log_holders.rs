@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::LogHolder;
+use trine_engine_core::{LogHolder, LogRetention};
 use trine_protocol::{CopyState, NodeName};
 
-use crate::node::{Node, Trimming};
+use crate::node::Node;
 
 /// The pause between two rounds for each free GiB, because a small disk fills in seconds.
 const PAUSE_PER_GIB: Duration = Duration::from_millis(200);
@@ -17,9 +17,10 @@ const MAX_COUNTED_GIB: u64 = 25;
 const HELD_FOR: Duration = Duration::from_secs(5);
 
 /// Lets the engine remove old log, again and again.
-pub(crate) async fn run_log_trimmer(node: Arc<Node>, engine: Trimming) {
+pub(crate) async fn run_log_trimmer(node: Arc<Node>, engine: Arc<dyn LogRetention>) {
     let (mut offsets, mut was_well) = (BTreeMap::new(), node.clock.now());
-    while let Some(room) = engine.trim_log(holders(&node, &mut offsets)).await {
+    loop {
+        let room = engine.trim_log(holders(&node, &mut offsets)).await;
         let now = node.clock.now();
         if room.held.is_none() {
             was_well = now;
@@ -27,7 +28,6 @@ pub(crate) async fn run_log_trimmer(node: Arc<Node>, engine: Trimming) {
         node.disks.held_log.send_replace(room.held.filter(|_| now.since(was_well) >= HELD_FOR));
         node.ticks.wait(PAUSE_PER_GIB * (room.free >> 30).clamp(1, MAX_COUNTED_GIB) as u32).await;
     }
-    std::future::pending().await
 }
 
 /// A standby has the same holders as the primary, because it may lead next. `offsets` remembers what each

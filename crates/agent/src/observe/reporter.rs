@@ -269,7 +269,7 @@ fn service_report(node: &Node, problems: &[Problem]) -> ServiceReport {
         .map(|why| format!("its disk fails: {}", strip_os_error_codes(&why)))
         .or_else(|| damage(node));
     service.received = node.reconciler.borrow().received;
-    service.is_replay_blocked = node.engine.is_replay_blocked();
+    service.is_replay_blocked = node.inspection.borrow().is_replay_blocked;
     service.is_unwell =
         problems.iter().any(|p| matches!(p.kind, Disk | DiskSpace | NotReady | ReplayStuck | Unwell));
     // A volume's log has writes that wait for no standby. It takes the way of the sessions, which is probed.

@@ -137,7 +137,7 @@ impl Control for NodeControl {
         let instances = instance.chunks(1).map(|node| uris_of(node, node).writer).collect();
         // A database that does not answer has not refused the login.
         let refusal =
-            tokio::time::timeout(LOGIN_TIMEOUT, self.0.engine.client_login_error()).await.ok().flatten();
+            tokio::time::timeout(LOGIN_TIMEOUT, self.0.diagnostics.client_login_error()).await.ok().flatten();
         Ok(with_tls(&self.0, Uris { instances, refusal, ..uris }))
     }
 

@@ -6,22 +6,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use trine_engine_core::Verifier;
 use trine_protocol::{NodeName, differing_copies};
 
 use super::request::repair;
 use super::verify::{known_problems, leads, verify_when_due};
-use crate::node::{Node, Verifying};
+use crate::node::Node;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long consensus may take to record a difference.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Compares the copies after DDL, and whenever this is due or an operator asks.
-pub(crate) async fn run_verifier(node: Arc<Node>, engine: Verifying) {
-    tokio::join!(check_after_ddl(&node, &engine), verify_when_due(&node, &engine));
+pub(crate) async fn run_verifier(node: Arc<Node>, engine: Arc<dyn Verifier>) {
+    tokio::join!(check_after_ddl(&node, &*engine), verify_when_due(&node, &*engine));
 }
 
-async fn check_after_ddl(node: &Arc<Node>, engine: &Verifying) {
+async fn check_after_ddl(node: &Arc<Node>, engine: &dyn Verifier) {
     // `spared`: the differing copies that get no rebuild, or no further one.
     let (faults, mut spared) = (&node.comparisons, BTreeSet::new());
     let mut requests = faults.asked.subscribe();

@@ -66,7 +66,7 @@ pub(crate) struct NodeFindings {
 pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     let (of_files, examined, disk, versions, of_sites) = tokio::join!(
         crate::controller::config_findings(node),
-        timeout(EXAMINE_TIMEOUT, node.engine.diagnose()),
+        timeout(EXAMINE_TIMEOUT, node.diagnostics.diagnose()),
         timeout(DISK_TIMEOUT, disk_space(node)),
         timeout(EXAMINE_TIMEOUT, node.engine.versions()),
         timeout(EXAMINE_TIMEOUT, crate::site::differing_settings(node))
@@ -110,7 +110,7 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     found.extend(crate::sizing::sizing_finding(&node.config()));
     found.extend(Finding::warning(
         "a client with the defaults can't work on this node",
-        timeout(DISK_TIMEOUT, node.engine.client_error()).await.ok().flatten().into_iter().collect(),
+        timeout(DISK_TIMEOUT, node.diagnostics.client_error()).await.ok().flatten().into_iter().collect(),
         "The agent's own sessions override the defaults, so the node seems healthy.",
         "correct the setting with `trine set`, or in the role app.",
     ));

@@ -141,7 +141,7 @@ mod tests {
             t.consensus.open();
             t.engine.change(|seen| (seen.process, seen.position) = (ProcessState::Stopped, None));
             t.node.inspect().await;
-            tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+            tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
             let task = || t.node.reconciler.borrow().survivor.task;
             t.consensus.set_leader(Some("n2"));
             assert_eq!((read_own_position(&t.node, true), task()), (PositionAnswer::Pending, None));

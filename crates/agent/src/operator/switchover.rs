@@ -81,7 +81,10 @@ pub(crate) async fn await_writes(node: &Node, to: Option<&NodeName>) -> Option<S
     let ddl = long_ddl(node).await;
     // A log of bytes is applied while it is written.
     let is_applied_later = ddl.is_some() && node.engine.offset_unit() != OffsetUnit::Bytes;
-    let write = if ddl.is_some() { ddl } else { node.engine.await_writes().await.ok()? };
+    let write = match &node.switchover {
+        Some(checks) if ddl.is_none() => checks.await_writes().await.ok()?,
+        _ => ddl,
+    };
     if is_applied_later || began.elapsed() >= LONG_WRITE {
         node.endpoints.long_write_end.store(u64::MAX, Relaxed);
     }
@@ -89,7 +92,7 @@ pub(crate) async fn await_writes(node: &Node, to: Option<&NodeName>) -> Option<S
     let write = if write.is_some() {
         write
     } else {
-        ddl_obstacle(node, to, SHORT_DDL).await.filter(|_| node.engine.has_unchecked_ddl())
+        ddl_obstacle(node, to, SHORT_DDL).await.filter(|_| node.has_unchecked_ddl())
     };
     if write.is_some() || node.endpoints.long_write_end.load(Relaxed) == 0 {
         return write;
@@ -127,7 +130,7 @@ async fn long_ddl(node: &Node) -> Option<String> {
 
 /// A database that does not answer has none: it may be the reason for the switchover.
 async fn running_ddl(node: &Node, min_age: Duration) -> Option<String> {
-    let found = timeout(CHECK_TIMEOUT, node.engine.running_ddl(min_age)).await.ok()?;
+    let found = timeout(CHECK_TIMEOUT, node.switchover.as_ref()?.running_ddl(min_age)).await.ok()?;
     found.inspect_err(|error| tracing::info!(error = error.chain(), "can't look for DDL")).ok()?
 }
 
@@ -137,7 +140,11 @@ async fn work_to_spare(node: &Node) -> Option<String> {
     if !state.switchover_spares_work() {
         return None;
     }
-    let both = async { tokio::join!(node.engine.running_ddl(Duration::ZERO), switchover_blocker(node)) };
+    let ddl = async {
+        let Some(checks) = &node.switchover else { return Ok(None) };
+        checks.running_ddl(Duration::ZERO).await
+    };
+    let both = async { tokio::join!(ddl, switchover_blocker(node)) };
     let work = match timeout(CHECK_TIMEOUT, both).await {
         Ok((Ok(ddl), write)) => ddl.or(write)?,
         _ if state.is_slow(node.me()) => return None,
@@ -148,7 +155,7 @@ async fn work_to_spare(node: &Node) -> Option<String> {
 
 /// Describes the clients' work that a switchover would interrupt, if there is any.
 pub(crate) async fn switchover_blocker(node: &Node) -> Option<String> {
-    match node.engine.switchover_blocker().await {
+    match node.diagnostics.switchover_blocker().await {
         Ok(found) => found,
         Err(error) => {
             tracing::info!(error = error.chain(), "can't check for long transactions");
@@ -159,7 +166,8 @@ pub(crate) async fn switchover_blocker(node: &Node) -> Option<String> {
 
 /// Whether the end of this primary would lose rows that are in no log. One that is late may have some.
 pub(crate) async fn has_unlogged(node: &Node) -> bool {
-    matches!(timeout(CHECK_TIMEOUT, node.engine.has_unlogged()).await, Ok(Ok(true)) | Err(_))
+    let Some(checks) = &node.switchover else { return false };
+    matches!(timeout(CHECK_TIMEOUT, checks.has_unlogged()).await, Ok(Ok(true)) | Err(_))
 }
 
 /// Whether the agent of `leaving` has to wait with its stop. A primary that loses its majority is killed, and
@@ -312,7 +320,7 @@ async fn ddl_obstacle(node: &Node, successor: Option<&NodeName>, limit: Duration
     let differing = faults.differing.borrow().clone();
     match differing.iter().find(|(name, _)| successor.is_none_or(|to| to == *name)) {
         Some((name, text)) => Some(format!("{name}: {text}")),
-        None => (!is_answered && node.engine.has_unchecked_ddl() && !node.state().is_slow(node.me()))
+        None => (!is_answered && node.has_unchecked_ddl() && !node.state().is_slow(node.me()))
             .then(|| "the copies are still being compared after DDL".to_owned()),
     }
 }

@@ -252,7 +252,7 @@ async fn a_scrape_has_every_metric_and_asks_nobody() {
         let _ = endpoint.set(Endpoint::new(kind, wire, limits, dialer, routes, clock, None));
     }
     let host = HostReader::new(Path::new("/"), vec![("data", t.node.config().dir.clone())]);
-    tokio::spawn(run_metrics(t.node.clone(), t.measuring(), RelayThreads::inline(), Some(host), status));
+    tokio::spawn(run_metrics(t.node.clone(), t.engine.clone(), RelayThreads::inline(), Some(host), status));
     let control = NodeControl(t.node.clone());
     let scrape = || control.metrics("text/plain").text;
     wait_until(|| scrape().contains("trine_cpu_seconds_total{") && scrape().contains("trine_info{")).await;

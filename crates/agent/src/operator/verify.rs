@@ -10,11 +10,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use trine_api::{Accepted, ApiError, VerificationStatus};
-use trine_engine_core::{Difference, OffsetUnit, Remedy, Verification};
+use trine_engine_core::{Difference, OffsetUnit, Remedy, Verification, Verifier};
 use trine_protocol::{ClusterState, Epoch, EventKind, Evidence, Moment, NodeName, differing_copies};
 
 use super::proving::{Attempts, Round, unchecked_rebuild};
-use crate::node::{Node, Verifying};
+use crate::node::Node;
 
 /// The pause between two checks of whether a comparison is due.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
@@ -147,7 +147,7 @@ async fn next_call(node: &Node, attempts: &Attempts, is_busy: impl Fn() -> Optio
     }
 }
 
-pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
+pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &dyn Verifier) {
     let (mut schedule, mut attempts) =
         (VerifySchedule::new(Epoch::ZERO, node.clock.now()), Attempts::default());
     loop {
@@ -169,7 +169,10 @@ pub(super) async fn verify_when_due(node: &Arc<Node>, engine: &Verifying) {
             _ if call.is_some() => true,
             // A volume would read all of its data, whatever the rate of the hydration.
             _ if node.investigation.is_hydrating.load(Ordering::Relaxed) => false,
-            Some(volume) => engine.is_verification_due_every(volume.verify_every).await,
+            Some(volume) => match volume.verify_every {
+                Some(every) => engine.is_verification_due(every).await,
+                None => false,
+            },
             None => is_due(node, engine, &mut schedule).await,
         };
         // A whole comparison may take hours, and an alarm should not outlast a rebuild by that long.
@@ -216,7 +219,7 @@ fn all_differences(node: &Node, seen: &Verification) -> Vec<String> {
 }
 
 /// Compares what is known to differ, so that the alarm ends soon after a table is dropped or a copy rebuilt.
-async fn recheck(node: &Arc<Node>, engine: &Verifying, suspects: &mut Vec<String>) {
+async fn recheck(node: &Arc<Node>, engine: &dyn Verifier, suspects: &mut Vec<String>) {
     let before = known_problems(node);
     if !before.keys().any(|n| n == node.me() || node.inspection.borrow().standbys.contains_key(n)) {
         return;
@@ -249,7 +252,7 @@ async fn recheck(node: &Arc<Node>, engine: &Verifying, suspects: &mut Vec<String
 /// Leaves those differences to a person that are no reason to give a copy up.
 fn weighed(node: &Node, round: &Round, mut seen: Verification) -> Verification {
     // Clients have seen the primary's result of DDL.
-    let spares_primary = !node.comparisons.differing.borrow().is_empty() || node.engine.has_unchecked_ddl();
+    let spares_primary = !node.comparisons.differing.borrow().is_empty() || node.has_unchecked_ddl();
     // Rows beside a table that only one node has are most likely those of a dump.
     let for_person = seen.differences.iter().filter(|d| d.outcome == Remedy::Person);
     let with_dump: BTreeSet<NodeName> = for_person.flat_map(|d| d.nodes.clone()).collect();
@@ -280,18 +283,18 @@ fn judge(node: &Node, round: &Round, seen: &Verification) -> Vec<String> {
     proved
 }
 
-async fn is_due(node: &Node, engine: &Verifying, schedule: &mut VerifySchedule) -> bool {
+async fn is_due(node: &Node, engine: &dyn Verifier, schedule: &mut VerifySchedule) -> bool {
     let Some(every) = node.config().engine.verify_every else { return false };
     let now = node.clock.now();
     let differ = !known_problems(node).is_empty();
     schedule.start_quick_check(now)
-        && (schedule.is_comparison_due(now, every, differ) || engine.is_verification_due().await)
+        && (schedule.is_comparison_due(now, every, differ) || engine.is_verification_due(every).await)
 }
 
 /// Runs one comparison. Returns the call for which a paced one was given up.
 async fn verify(
     node: &Arc<Node>,
-    engine: &Verifying,
+    engine: &dyn Verifier,
     round: &Round,
     pace: Option<u64>,
     attempts: &Attempts,

@@ -215,7 +215,7 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
             response_body(&outcome.map_err(|e| CallRefused::Failed(e.to_string()))?)
         }
         "engine/kill" => {
-            let outcome = node.connections.kill_session(parse(&body)?).await;
+            let outcome = crate::endpoints::kill_here(node, parse(&body)?).await;
             response_body(&outcome.map_err(|e| CallRefused::Failed(e.chain()))?)
         }
         "engine/check-switchover" => {
@@ -252,7 +252,9 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "settings/judge" => response_body(&judge_values(node, parse(&body)?).await),
         "settings/report" => {
             let (config, blocking) = (node.config(), node.host.blocking());
-            response_body(&own_settings(&config, blocking, &node.engine, &node.operations.rollout).await)
+            response_body(
+                &own_settings(&config, blocking, node.parameters.as_deref(), &node.operations.rollout).await,
+            )
         }
         "store/ship" => response_body(&accept_order(node, from, parse(&body)?).await),
         "store/checkpoint" => {

@@ -7,11 +7,11 @@
 
 use std::path::PathBuf;
 
-use trine_engine_core::{CopyId, EngineError, FetchedBackup};
+use trine_engine_core::{CopyId, EngineError, FetchedBackup, Replication, ReplicationStopped};
 use trine_protocol::Position;
 use trine_store::{RestorePlan, Store};
 
-use crate::node::{Node, ReconcilerState, Replication};
+use crate::node::{Node, ReconcilerState};
 use crate::store::{BackupFolder, FetchError, plan_latest};
 
 /// Why a survivor can't take the store's log.
@@ -35,7 +35,7 @@ pub(super) enum CatchUpError {
 /// position that the copy has reached.
 pub(super) async fn catch_up(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
     own: Position,
 ) -> Result<Position, CatchUpError> {
     let store = node.store.open.borrow().clone().ok_or(FetchError::NotOpen)?.store;
@@ -54,7 +54,7 @@ pub(super) async fn catch_up(
 /// begun and ended. Only for a cluster without a primary: the store lags behind the acknowledged commits.
 pub(super) async fn restore_latest(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
     store: &Store,
     own: Position,
     identity: CopyId,
@@ -70,7 +70,7 @@ pub(super) async fn restore_latest(
     let (folder, RestorePlan { log, .. }) = BackupFolder::fetch_with_fallback(node, catalog, plan).await?;
     let (start, fetched) =
         (log.from, FetchedBackup { folder: folder.path.clone(), log, identity, keep_old_as });
-    let cut_off = engine.cut_off().await;
+    let cut_off = ReplicationStopped::of(engine).await;
     // Nobody may have acknowledged the end of the store's log, so readers must not see it yet.
     node.last_streaming.send_replace(None);
     engine.rebuild_from_backup(fetched, cut_off, &node.progress).await?;

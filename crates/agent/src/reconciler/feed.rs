@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use trine_config::EngineKind;
-use trine_engine_core::{CopyId, EngineError, ProcessState};
+use trine_engine_core::{CopyId, EngineError, ProcessState, Replication};
 use trine_platform::error_chain;
 use trine_protocol::{CopyState, EventKind, Evidence, Moment, Position, Repair, Site, SiteStage};
 use trine_store::{LogTail, Store, StoreError, TailRead};
@@ -16,7 +16,7 @@ use trine_store::{LogTail, Store, StoreError, TailRead};
 use super::catch_up::restore_latest;
 use super::site_copy::{aside_folder, checked, note_checked, read_file, read_position, unusable, write_file};
 use super::{ReconcileError, engine_error};
-use crate::node::{Node, Replication};
+use crate::node::Node;
 use crate::store::{FetchError, plan_latest, store_threads};
 
 /// The state file with a number of ended terms, and the offset from which the copy has replayed since then.
@@ -41,7 +41,7 @@ pub(super) struct Feed {
 /// Takes the next step. `None`: the copy does not follow yet.
 pub(super) async fn follow(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     site: &Site,
     store: &Store,
     feed: Option<Feed>,
@@ -87,7 +87,7 @@ pub(super) async fn follow(
 /// Starts the copy, and finds its place in the log. `None`: it is no part of this log.
 async fn open(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     site: &Site,
     store: &Store,
 ) -> Result<Option<Feed>, ReconcileError> {
@@ -140,7 +140,7 @@ fn wanted_identity(node: &Node) -> Option<CopyId> {
 /// log that a failover has discarded.
 async fn feed_on(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
     site: &Site,
     store: &Store,
     mut feed: Feed,
@@ -232,7 +232,7 @@ async fn feed_on(
 /// Makes a copy from the newest base backup. Returns the offset at which its replay has begun.
 async fn make_copy(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     store: &Store,
     why: &str,
     keeps_old: bool,

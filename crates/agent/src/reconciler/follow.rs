@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::{EngineError, EpochHistory, FollowOutcome, ProcessState, Role, Upstream};
+use trine_engine_core::{
+    EngineError, EpochHistory, FollowOutcome, ProcessState, Replication, Role, Upstream,
+};
 use trine_protocol::{
     AlarmKind, CopyState, Epoch, EventKind, Evidence, NodeName, Repair, is_replay_outvoted,
 };
@@ -14,7 +16,7 @@ use super::seal::let_others_open;
 use super::store_copy::try_store_log;
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node, Replication};
+use crate::node::{FenceReason, Node};
 use crate::peers::HistoryResponse;
 
 /// How long a primary may take to return the history of its log.
@@ -28,7 +30,7 @@ const MAX_START_FAILURES: u32 = 5;
 
 pub(super) async fn follow(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     epoch: Epoch,
     primary: &NodeName,
     repair: Option<Repair>,
@@ -193,7 +195,7 @@ pub(super) async fn ask_history(
 /// Refuses a copy that belongs to another cluster. Such data must be neither started nor replaced.
 async fn check_identity(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
     history: &EpochHistory,
 ) -> Result<(), ReconcileError> {
     let found = match engine.identity().await {
@@ -218,7 +220,7 @@ async fn check_identity(
 /// Starts the standby. After [`MAX_START_FAILURES`] failures in a row, the copy is rebuilt, once. This is
 /// safe because another node leads. If the new copy does not start either, the copy is not the cause, and a
 /// person has to look.
-async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileError> {
+async fn start(node: &Arc<Node>, engine: &dyn Replication) -> Result<(), ReconcileError> {
     match node.start_database(engine).await {
         Ok(()) => {
             node.update_reconciler(|r| {
@@ -248,7 +250,7 @@ async fn start(node: &Arc<Node>, engine: &Replication) -> Result<(), ReconcileEr
 
 async fn rewind(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     upstream: &Upstream,
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {

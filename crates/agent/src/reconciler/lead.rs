@@ -7,14 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
-use trine_engine_core::EngineError;
+use trine_engine_core::{EngineError, Replication};
 use trine_protocol::{
     Change, Epoch, EventKind, Evidence, NodeName, OperatorRequest, Position, SyncRule, SyncSetting,
 };
 
 use super::{Outcome, ReconcileError, engine_error};
 use crate::lease::{fence, release_when_stopped, stop_or_kill, wait_stopped};
-use crate::node::{FenceReason, Node, Replication};
+use crate::node::{FenceReason, Node};
 use crate::operator::{
     has_unlogged, reach_successor, take_over_differences, wait_drained, wait_for_successor,
 };
@@ -41,7 +41,7 @@ const LAST_LOG_TIMEOUT: Duration = Duration::from_secs(4);
 /// Sets the sync rule, and passes the barrier if `barrier` is set.
 pub(super) async fn lead(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     epoch: Epoch,
     sync: &SyncSetting,
     rule: &SyncRule,
@@ -81,7 +81,7 @@ pub(super) async fn lead(
 }
 
 /// Passes the open barrier without a standby, once: no client may be there while commits do not wait.
-async fn pass_alone(node: &Node, engine: &Replication, epoch: Epoch) -> Result<(), EngineError> {
+async fn pass_alone(node: &Node, engine: &dyn Replication, epoch: Epoch) -> Result<(), EngineError> {
     if node.reconciler.borrow().read_only != Some(epoch) {
         engine.set_sync(&SyncSetting::Alone).await?;
         engine.barrier(epoch).await?;
@@ -107,7 +107,7 @@ async fn report_sync_rule(node: &Node, epoch: Epoch, rule: &SyncRule, passed: bo
 /// is in the reconciler's state.
 pub(super) async fn promote(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     epoch: Epoch,
     sync: &SyncSetting,
     required: Position,
@@ -214,7 +214,9 @@ pub(super) async fn hand_over(node: &Arc<Node>, epoch: Epoch) -> Result<Outcome,
     };
     if let Err(why) = ready.await {
         // Nothing has been stopped yet: the held transactions continue on this node.
-        let _ = timeout(STOP_TIMEOUT, node.fencing.release_unlogged()).await;
+        if let Some(checks) = &node.switchover {
+            let _ = timeout(STOP_TIMEOUT, checks.release_unlogged()).await;
+        }
         if let Some((number, OperatorRequest::Switchover { .. })) = node.state().request {
             let _ = node.propose(Change::EndRequest { number, outcome: Err(why) }).await;
         }
@@ -272,9 +274,10 @@ fn is_patient(node: &Node) -> bool {
 }
 
 pub(crate) async fn keep_unlogged(node: &Node, is_patient: bool) -> Result<(), EngineError> {
-    let keep = node.fencing.keep_unlogged(is_patient);
+    let Some(checks) = &node.switchover else { return Ok(()) };
+    let keep = checks.keep_unlogged(is_patient);
     let kept = if is_patient {
-        node.fencing.while_working(STOP_TIMEOUT, keep).await
+        node.while_working(STOP_TIMEOUT, keep).await
     } else {
         timeout(node.clock.patient(STOP_TIMEOUT), keep).await.ok()
     };

@@ -25,12 +25,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_engine_core::{EngineError, ProcessState};
+use trine_engine_core::{EngineError, ProcessState, Replication};
 use trine_platform::error_chain;
 use trine_protocol::{Epoch, Goal, LeaderProgress, LeaderStep, NodeName, Proof, leader_step, longest_lease};
 use trine_transport::CallError;
 
-use crate::node::{Node, Replication};
+use crate::node::Node;
 use backoff::{Backoff, CostlyStep, RetryContext};
 pub(crate) use create::create;
 pub(crate) use lead::{keep_unlogged, step_down};
@@ -103,10 +103,10 @@ fn costly_error(costly: CostlyStep, what: &'static str) -> impl FnOnce(EngineErr
 }
 
 /// Brings the database to the node's goal, again and again.
-pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
+pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Arc<dyn Replication>) {
     // A survivor needs this without any run. Each run reads it again after an error.
     let _ = site_copy::checked(&node);
-    restore_promise(&node, &engine).await;
+    restore_promise(&node, &*engine).await;
     let mut feed = None;
     let mut changes = ChangeWatcher::new(&node);
     let mut backoff = Backoff::default();
@@ -117,7 +117,7 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             continue;
         }
         if survivor::present_task(&node).is_some() {
-            survivor::run_tasks(&node, &engine).await;
+            survivor::run_tasks(&node, &*engine).await;
             continue;
         }
         survivor::forget_results(&node);
@@ -131,9 +131,9 @@ pub(crate) async fn run_reconciler(node: Arc<Node>, engine: Replication) {
             continue;
         }
         let run = async {
-            match source::divert(&node, &engine, &goal, &mut feed).await? {
+            match source::divert(&node, &*engine, &goal, &mut feed).await? {
                 Some(outcome) => Ok(outcome),
-                None => reconcile(&node, &engine, &goal).await,
+                None => reconcile(&node, &*engine, &goal).await,
             }
         };
         let outcome = tokio::select! {
@@ -241,7 +241,7 @@ async fn stop_for_new_volume(node: &Node) {
 
 /// Asks consensus for the epoch that this node may have promised, if its disk contains no promise. The disk
 /// may have been wiped. Until then, the node does not seal, follow or grant a lease.
-async fn restore_promise(node: &Arc<Node>, engine: &Replication) {
+async fn restore_promise(node: &Arc<Node>, engine: &dyn Replication) {
     while !node.voter.knows_promise() {
         // A site that has only followed has promised nothing, and may have lost its majority.
         survivor::run_tasks(node, engine).await;
@@ -271,7 +271,11 @@ async fn restore_promise(node: &Arc<Node>, engine: &Replication) {
     }
 }
 
-async fn reconcile(node: &Arc<Node>, engine: &Replication, goal: &Goal) -> Result<Outcome, ReconcileError> {
+async fn reconcile(
+    node: &Arc<Node>,
+    engine: &dyn Replication,
+    goal: &Goal,
+) -> Result<Outcome, ReconcileError> {
     if let Some(why) = upgrade::hold(node, goal) {
         return Ok(Outcome::Reached(Some(why)));
     }

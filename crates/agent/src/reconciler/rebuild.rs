@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_api::NodeState;
 use trine_engine_core::common::replace_copy::keep_when_replaced;
-use trine_engine_core::{EpochHistory, Upstream};
+use trine_engine_core::{EpochHistory, Replication, ReplicationStopped, Upstream};
 use trine_platform::{error_chain, shorten};
 use trine_protocol::{
     Change, ClusterState, CopyState, Disruption, DisruptionPermit, EventKind, Evidence, NodeName,
@@ -16,7 +16,7 @@ use super::held_rebuild::is_held;
 use super::redundancy::is_redundant;
 use super::store_copy::{MAX_REASON_LENGTH, try_store_copy, wait_redundant};
 use super::{CostlyStep, Outcome, ReconcileError, costly_error, engine_error};
-use crate::node::{Node, ReconcilerState, Replication};
+use crate::node::{Node, ReconcilerState};
 
 /// How long this node's state may take to show the end of a request, before the end is proposed again.
 const STATE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -59,7 +59,7 @@ fn give_up_copy(node: &Arc<Node>, _: &DisruptionPermit, state: &ClusterState, da
 /// Makes a new copy. A rebuild that only a person wants ends with its request, and when space is lacking.
 pub(super) async fn rebuild(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     upstream: &Upstream,
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {
@@ -150,7 +150,7 @@ pub(super) async fn keep_old_copy(node: &Node, name: Option<String>) -> Result<(
 
 async fn copy(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     upstream: &Upstream,
     history: &EpochHistory,
 ) -> Result<Outcome, ReconcileError> {
@@ -164,7 +164,7 @@ async fn copy(
     });
     // The old copy must not acknowledge any more commits: the new copy may lack them, and they would be lost
     // with the old one.
-    let cut_off = engine.cut_off().await;
+    let cut_off = ReplicationStopped::of(engine).await;
     node.update_reconciler(|r| r.following = None);
     let has_room = engine.check_room().await.is_ok();
     if !has_room {

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::{EngineError, ProcessState, Role};
+use trine_engine_core::{EngineError, ProcessState, Replication, Role};
 use trine_protocol::{ClusterState, CopyState, Epoch, EpochState, NodeName};
 
 use super::{CostlyStep, Outcome, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::{fence, wait_stopped};
-use crate::node::{FenceReason, Node, Replication};
+use crate::node::{FenceReason, Node};
 
 /// How long a stopped database waits for an election or a barrier that does not need it.
 const START_DELAY: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ fn opens_without(state: &ClusterState, me: &NodeName) -> bool {
 
 pub(super) async fn seal(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     epoch: Epoch,
 ) -> Result<Outcome, ReconcileError> {
     node.voter.promise(epoch).await?;

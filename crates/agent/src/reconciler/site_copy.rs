@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use trine_engine_core::{EngineError, Role};
+use trine_engine_core::{EngineError, Replication, Role};
 use trine_protocol::{CopyState, Epoch, Position, Site};
 
 use super::{CostlyStep, ReconcileError, START_FAILED, costly_error, engine_error};
 use crate::lease::wait_stopped;
-use crate::node::{Node, Replication};
+use crate::node::Node;
 
 /// The state file with the number of ended terms after which the copy was last checked.
 const CHECKED_FILE: &str = "site-checked";
@@ -59,7 +59,7 @@ pub(super) fn aside_folder(node: &Node) -> PathBuf {
 /// Starts the copy as a standby without a primary. Returns its position, and the newest epoch that it knows.
 pub(super) async fn read_position(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
 ) -> Result<(Position, Epoch), ReconcileError> {
     let seen = node.inspect().await;
     if seen.copy != CopyState::Complete {

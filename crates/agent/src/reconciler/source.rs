@@ -9,7 +9,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use trine_engine_core::EngineError;
+use trine_engine_core::{EngineError, Replication};
 use trine_protocol::{
     CopyState, EpochState, Goal, Record, Repair, Site, SiteSource, SiteStage, SiteStanding,
 };
@@ -20,7 +20,7 @@ use super::lead::{give_up, step_down_cleanly};
 use super::rebuild::{keep_old_copy, require_rebuild};
 use super::site_copy::{aside_folder, checked, note_checked, read_position};
 use super::{Outcome, ReconcileError};
-use crate::node::{Node, Replication};
+use crate::node::Node;
 use crate::observe::require_disks;
 
 /// How long the primary may make no progress with its changed pages, while it still serves.
@@ -29,7 +29,7 @@ const CHECKPOINT_TIMEOUT: Duration = Duration::from_secs(60);
 /// `None`: the source has no say in `goal` now. The reconciler keeps `feed` between its runs.
 pub(super) async fn divert(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     goal: &Goal,
     feed: &mut Option<Feed>,
 ) -> Result<Option<Outcome>, ReconcileError> {
@@ -67,7 +67,7 @@ pub(super) async fn divert(
         if site.stage != SiteStage::Demoting || !matches!(goal, Goal::Lead { .. }) {
             return Ok(None);
         }
-        let _ = node.fencing.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
+        let _ = node.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
         step_down_cleanly(node, epoch).await;
         return Ok(Some(Outcome::Reached(None)));
     }
@@ -159,7 +159,7 @@ async fn withdraw(node: &Node, votes: bool) -> Result<(), ReconcileError> {
 const OFFER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(3);
 
 /// In a promotion without the store: reports the position of the copy, or that there is none.
-async fn offer_copy(node: &Arc<Node>, engine: &Replication, site: &Site) -> Result<(), ReconcileError> {
+async fn offer_copy(node: &Arc<Node>, engine: &dyn Replication, site: &Site) -> Result<(), ReconcileError> {
     if node.site.report.borrow().reached.is_some_and(|(term, _)| term == site.term) {
         return Ok(());
     }
@@ -185,7 +185,7 @@ async fn offer_copy(node: &Arc<Node>, engine: &Replication, site: &Site) -> Resu
 /// On a site that leads: lets the copy count, or else sets it aside once there is a primary to copy.
 async fn check_copy(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     site: &Site,
     goal: &Goal,
 ) -> Result<Outcome, ReconcileError> {

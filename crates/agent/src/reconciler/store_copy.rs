@@ -16,13 +16,15 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_engine_core::fetched_backup::is_long_log;
-use trine_engine_core::{EngineError, EpochHistory, FetchedBackup, OffsetUnit};
+use trine_engine_core::{
+    EngineError, EpochHistory, FetchedBackup, OffsetUnit, Replication, ReplicationStopped,
+};
 use trine_platform::{error_chain, shorten, strip_os_error_codes};
 use trine_protocol::{ClusterState, EventKind, Evidence, NodeName, Position};
 use trine_store::{BackupId, LogHistory, Manifest, RestorePlan, Store, StoreError};
 
 use super::redundancy::is_redundant;
-use crate::node::{Node, ReconcilerState, Replication, ShipOrder};
+use crate::node::{Node, ReconcilerState, ShipOrder};
 use crate::peers::HistoryResponse;
 use crate::store::{BackupFolder, FetchError, plan_latest};
 
@@ -73,7 +75,7 @@ enum StoreCopyError {
 /// that the copy is made of. `None`: the caller clones `primary`, whose log has this `history`.
 pub(super) async fn try_store_copy(
     node: &Arc<Node>,
-    engine: &Replication,
+    engine: &dyn Replication,
     primary: &NodeName,
     history: &EpochHistory,
 ) -> Option<BackupId> {
@@ -106,7 +108,11 @@ pub(super) async fn try_store_copy(
 }
 
 /// Gives the copy the log that the primary no longer has. Returns whether this has brought the copy further.
-pub(super) async fn try_store_log(node: &Arc<Node>, engine: &Replication, history: &EpochHistory) -> bool {
+pub(super) async fn try_store_log(
+    node: &Arc<Node>,
+    engine: &dyn Replication,
+    history: &EpochHistory,
+) -> bool {
     let config = node.config();
     let Some(config) = node.store.source.as_ref().and(config.store.as_ref()) else { return false };
     let start = history.log_start.unwrap_or(0);
@@ -145,12 +151,12 @@ pub(super) async fn wait_redundant(node: &Node) -> bool {
 
 async fn make_copy(
     node: &Node,
-    engine: &Replication,
+    engine: &dyn Replication,
     primary: &NodeName,
     history: &EpochHistory,
     shipping_timeout: Duration,
 ) -> Result<BackupId, StoreCopyError> {
-    let cut_off = engine.cut_off().await;
+    let cut_off = ReplicationStopped::of(engine).await;
     let store = wait_stored(node, history, shipping_timeout).await?;
     let me = node.me().to_string();
     let first = plan(node, &store, move |backup| backup.node != me && backup.is_sound()).await?;

@@ -12,20 +12,20 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use tokio::time::sleep;
-use trine_engine_core::{EngineError, Role, Sealed};
+use trine_engine_core::{EngineError, Replication, Role, Sealed};
 use trine_platform::{error_chain, strip_os_error_codes};
 use trine_protocol::Goal;
 
 use super::RETRY_DELAY;
 use super::catch_up::{CatchUpError, catch_up};
 use crate::lease::wait_stopped;
-use crate::node::{Node, Replication, SurvivorTask};
+use crate::node::{Node, SurvivorTask};
 
 /// How often a survivor tries to start and to seal. The first try may meet a database that is being killed.
 const SEAL_ATTEMPTS: u32 = 3;
 
 /// Does the survivor's tasks. Returns when there is none.
-pub(super) async fn run_tasks(node: &Arc<Node>, engine: &Replication) {
+pub(super) async fn run_tasks(node: &Arc<Node>, engine: &dyn Replication) {
     while let Some(task) = present_task(node) {
         let work = async {
             match task {
@@ -80,7 +80,7 @@ async fn wait_cancelled(node: &Node, task: SurvivorTask) {
 }
 
 /// Reads the position, and keeps the copy sealed. Returns only after a failure.
-async fn read_position(node: &Node, engine: &Replication) {
+async fn read_position(node: &Node, engine: &dyn Replication) {
     match start_and_seal(node, engine).await {
         Ok(sealed) => {
             node.update_reconciler(|r| r.survivor.position = Some(Ok(sealed.position())));
@@ -95,7 +95,7 @@ async fn read_position(node: &Node, engine: &Replication) {
 }
 
 /// Catches up with the store, and records the result.
-async fn take_store_log(node: &Node, engine: &Replication) {
+async fn take_store_log(node: &Node, engine: &dyn Replication) {
     withdraw_seal(node);
     let work = async {
         let sealed = start_and_seal(node, engine).await?;
@@ -163,7 +163,7 @@ async fn stand_for_elections(node: &Node, sealed: Sealed) -> Infallible {
     }
 }
 
-async fn start_and_seal(node: &Node, engine: &Replication) -> Result<Sealed, EngineError> {
+async fn start_and_seal(node: &Node, engine: &dyn Replication) -> Result<Sealed, EngineError> {
     if let Some(problem) = node.disks.missing.borrow().as_ref() {
         return Err(EngineError::IncompleteCopy { path: problem.path.clone(), why: problem.to_string() });
     }

@@ -26,7 +26,7 @@ async fn a_position_is_reported_only_after_the_promise_and_the_seal() {
     let t = TestNode::new("n2").await;
     t.engine.hold("seal");
     t.consensus.begin_epoch(5);
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     t.engine.called("seal").await;
     let reported = || own_report(&t.node).report.seal.map(|seal| (seal.epoch, seal.position));
     assert_eq!(t.node.voter.promised(), Epoch(5));
@@ -39,7 +39,7 @@ async fn a_position_is_reported_only_after_the_promise_and_the_seal() {
 #[tokio::test(start_paused = true)]
 async fn a_seal_says_whether_the_log_was_reset() {
     let t = TestNode::new("n2").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     let reported = || own_report(&t.node).report.seal.map(|seal| (seal.epoch, seal.log_reset));
     t.consensus.begin_epoch(5);
     t.sealed(5).await;
@@ -57,7 +57,7 @@ async fn data_of_another_cluster_has_no_position_and_is_not_replaced() {
     let what = "the folder data".to_owned();
     t.engine.fail("start", EngineError::OtherCluster { what, found: CopyId(2), expected: CopyId(1) });
     t.consensus.begin_epoch(5);
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     wait_for(t.node.reconciler.subscribe(), |r| r.problem.is_some()).await;
     let FullReport { report, status, .. } = own_report(&t.node);
     assert_eq!(report.seal.map(|seal| (seal.epoch, seal.position)), Some((Epoch(5), None)));
@@ -69,7 +69,7 @@ async fn data_of_another_cluster_has_no_position_and_is_not_replaced() {
 #[tokio::test(start_paused = true)]
 async fn a_node_leads_only_with_a_lease_and_the_data_that_it_was_elected_with() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     elect(&t, 5, Position { offset: POSITION.offset + 1, ..POSITION }).await;
     grant_lease(&t, 5);
     wait_for(t.node.reconciler.subscribe(), |r| r.failed.as_ref().is_some_and(|f| f.0 == Epoch(5))).await;
@@ -84,7 +84,7 @@ async fn a_node_leads_only_with_a_lease_and_the_data_that_it_was_elected_with() 
 #[tokio::test(start_paused = true)]
 async fn a_late_record_of_a_fence_does_not_stay_with_the_next_epoch() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     elect(&t, 5, POSITION).await;
     t.node.update_reconciler(|r| r.failed = Some((Epoch(4), "epoch 5 has begun".to_owned())));
     grant_lease(&t, 5);
@@ -105,7 +105,7 @@ async fn a_new_primary_knows_which_copies_differ() {
         since_ms: 7,
         evidence: Evidence::new(),
     });
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     elect(&t, 5, POSITION).await;
     grant_lease(&t, 5);
     wait_for(t.node.reconciler.subscribe(), |r| r.leading == Some(Epoch(5))).await;
@@ -117,7 +117,7 @@ async fn a_new_primary_knows_which_copies_differ() {
 #[tokio::test(start_paused = true)]
 async fn a_database_whose_promotion_fails_is_killed() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     t.engine.fail("promote", EngineError::PromoteFailed { epoch: Epoch(5), why: "a test".to_owned() });
     elect(&t, 5, POSITION).await;
     grant_lease(&t, 5);
@@ -132,7 +132,7 @@ async fn a_node_without_a_promise_leaves_its_database_alone_until_consensus_answ
     let t = TestNode::without_promise("n2").await;
     t.consensus.begin_epoch(5);
     t.consensus.set_leader(None);
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     sleep(Duration::from_secs(60)).await;
     assert!(t.engine.calls().is_empty());
     t.consensus.set_leader(Some("n3"));
@@ -143,7 +143,7 @@ async fn a_node_without_a_promise_leaves_its_database_alone_until_consensus_answ
 #[tokio::test(start_paused = true)]
 async fn the_latest_renewal_of_the_lease_counts_after_a_slow_change_of_the_sync_rule() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     t.engine.hold("set_sync");
     elect(&t, 5, POSITION).await;
     grant_lease(&t, 5);
@@ -158,7 +158,7 @@ async fn the_latest_renewal_of_the_lease_counts_after_a_slow_change_of_the_sync_
 #[tokio::test(start_paused = true)]
 async fn a_database_has_more_time_for_its_clean_stop_than_the_length_of_a_lease() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     tokio::spawn(run_lease_renewal(t.node.clone()));
     tokio::spawn(run_fencing(t.node.clone()));
     elect(&t, 5, POSITION).await;
@@ -179,7 +179,7 @@ async fn a_database_has_more_time_for_its_clean_stop_than_the_length_of_a_lease(
 #[tokio::test(start_paused = true)]
 async fn the_lease_is_released_even_if_the_next_epoch_interrupts_a_switchover() {
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     elect(&t, 5, POSITION).await;
     grant_lease(&t, 5);
     wait_for(t.node.consensus.state(), |state| state.is_open()).await;
@@ -208,7 +208,7 @@ async fn only_the_seed_creates_the_first_copy_and_only_if_consensus_answers() {
         t.engine.change(|seen| seen.copy = CopyState::Missing);
         t.node.inspect().await;
         t.consensus.set_leader(None);
-        tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+        tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
         let created = || t.engine.calls().iter().filter(|call| **call == "bootstrap").count();
         sleep(Duration::from_secs(10)).await;
         assert_eq!(created(), 0);
@@ -239,7 +239,7 @@ async fn a_node_without_its_disk_waits_for_a_lease_that_is_longer_than_its_file_
     let t = TestNode::without_promise("n2").await;
     t.consensus.begin_epoch(5);
     t.consensus.edit(|state| state.settings.lease_ms = 9000);
-    super::restore_promise(&t.node, &t.replication()).await;
+    super::restore_promise(&t.node, &*t.engine).await;
     let in_file = t.node.config().timing.lease;
     let restarted = crate::node::LocalVoter::open(t.node.clock.clone(), t.disk.clone(), in_file).unwrap();
     assert!(t.node.voter.lease_left() > 8 * in_file && restarted.lease_left() > 8 * in_file);

@@ -33,7 +33,7 @@ pub(super) fn present_task(node: &Node) -> Option<(UpgradeOrder, Epoch)> {
 
 /// The node seals nothing meanwhile, so no election counts a copy that is about to be replaced.
 pub(super) async fn run_task(node: &Arc<Node>, order: &UpgradeOrder, epoch: Epoch) {
-    let _ = node.fencing.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
+    let _ = node.while_working(CHECKPOINT_TIMEOUT, node.fencing.prepare_stop()).await;
     step_down_cleanly(node, epoch).await;
     if order.stage == UpgradeStage::Abandoning {
         let mut states = node.consensus.state();

@@ -17,7 +17,7 @@ use trine_protocol::{
 use super::trial::RevisionTrial;
 use crate::errors::AgentError;
 use crate::installed::probe;
-use crate::node::{Configuring, Node};
+use crate::node::Node;
 use crate::upgrade::rolling::{due_order, unusable_turn};
 
 /// The pause between two looks while something is left to do.
@@ -50,7 +50,6 @@ pub(crate) fn with_stored_specification(
 
 struct Loader {
     node: Arc<Node>,
-    engine: Configuring,
     disk: Arc<dyn Disk>,
     /// The configuration with which the agent has started.
     started_with: Arc<Config>,
@@ -66,17 +65,11 @@ struct Loader {
 }
 
 /// Never returns.
-pub(crate) async fn run_loader(
-    node: Arc<Node>,
-    engine: Configuring,
-    disk: Arc<dyn Disk>,
-    stored: NodeSpecification,
-) {
+pub(crate) async fn run_loader(node: Arc<Node>, disk: Arc<dyn Disk>, stored: NodeSpecification) {
     let (mut states, started_with) = (node.consensus.state(), node.config());
     let trial = RevisionTrial::read(&*disk);
     let mut loader = Loader {
         node: node.clone(),
-        engine,
         disk,
         started_with,
         stored,
@@ -176,7 +169,7 @@ impl Loader {
             let config = config.map_err(|e| LoadError::Rejected(error_chain(&e)))?;
             let [old, new] = [&*self.node.config(), &config].map(database_settings);
             let is_first_try = self.proves_with_client != Some(wanted.revision);
-            if old != new && is_first_try && self.node.engine.client_error().await.is_none() {
+            if old != new && is_first_try && self.node.diagnostics.client_error().await.is_none() {
                 self.proves_with_client = Some(wanted.revision);
             }
             // An agent could not even start with some of the values that its engine rejects.
@@ -207,7 +200,7 @@ impl Loader {
     /// Rejects untried values with which a client can no longer work. The agent's own sessions override many
     /// defaults, and prove nothing.
     async fn try_client(&self, state: &ClusterState, revision: u64) -> Result<(), LoadError> {
-        let (wanted, engine) = (&state.specification, &self.node.engine);
+        let (wanted, engine) = (&state.specification, &self.node.diagnostics);
         let is_rollback = wanted.history.back().is_some_and(|newest| newest.rollback_to.is_some());
         if self.proves_with_client != Some(revision)
             || !wanted.ahead.contains_key(self.node.me())
@@ -237,8 +230,9 @@ impl Loader {
     }
 
     async fn reconfigure(&self, config: &Config) -> Result<Option<PendingRestart>, LoadError> {
-        self.engine.fit_to(config);
-        self.engine.reconfigure(&database_settings(config)).await.map_err(|error| match error {
+        let Some(engine) = &self.node.parameters else { return Ok(None) };
+        engine.fit(config.fitted_parameters(), config.replay_memory());
+        engine.reconfigure(&database_settings(config)).await.map_err(|error| match error {
             EngineError::Config { .. } => LoadError::Rejected(error.chain()),
             _ => LoadError::Failed(error.chain()),
         })
@@ -249,7 +243,7 @@ impl Loader {
         let (wanted, config) = (&state.specification, self.node.config());
         let newest =
             wanted.history.back().filter(|r| r.number == wanted.revision && r.rollback_to.is_none())?;
-        let altered = self.node.engine.altered_settings().await.ok()?;
+        let altered = self.node.parameters.as_ref()?.altered_settings().await.ok()?;
         let (name, _) = altered.iter().find(|(name, value)| {
             newest.before.contains_key(&format!("engine.parameters.{name}"))
                 && config.engine.parameters.get(*name).is_some_and(|own| own != *value)

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use trine_api::NodeTlsFiles;
 use trine_config::{Config, EngineKind, Secrets};
-use trine_engine_core::Credentials;
+use trine_engine_core::{Credentials, Passwords};
 use trine_platform::Disk;
 use trine_protocol::{
     AlarmKind, Change, ClusterState, FeatureLevel, PendingRestart, Problem, Record, SpecificationEdit,
@@ -16,7 +16,7 @@ use trine_transport::pem;
 
 use super::{expiry, secret_sets, tls_files};
 use crate::errors::AgentError;
-use crate::node::{Node, Rotating, RotationState, SecretHistory, SecretsRecord};
+use crate::node::{Node, RotationState, SecretHistory, SecretsRecord};
 
 /// The pause between two looks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(8);
 pub(crate) fn open_rotation(
     config: &Config,
     secrets: &Secrets,
-    engine: &Rotating,
+    engine: &dyn Passwords,
 ) -> Result<RotationState, AgentError> {
     let files = tls_files::load(config).map_err(AgentError::Rotation)?;
     let history = secret_sets::read_history(&config.dir).map_err(AgentError::Rotation)?;
@@ -47,7 +47,7 @@ fn credentials(secrets: &Secrets, history: &SecretHistory, files: &NodeTlsFiles)
 
 struct Keeper {
     node: Arc<Node>,
-    engine: Rotating,
+    engine: Arc<dyn Passwords>,
     disk: Arc<dyn Disk>,
     /// What the database has got.
     loaded: Credentials,
@@ -56,7 +56,7 @@ struct Keeper {
 }
 
 /// Never returns.
-pub(crate) async fn run_rotation(node: Arc<Node>, engine: Rotating, disk: Arc<dyn Disk>) {
+pub(crate) async fn run_rotation(node: Arc<Node>, engine: Arc<dyn Passwords>, disk: Arc<dyn Disk>) {
     let mut keeper = Keeper { node: node.clone(), engine, disk, loaded: Credentials::default(), ends: None };
     let mut states = node.consensus.state();
     loop {
@@ -74,7 +74,7 @@ pub(crate) async fn run_rotation(node: Arc<Node>, engine: Rotating, disk: Arc<dy
         }
         if earlier != record && node.config().engine.kind == EngineKind::MySql {
             // Until one login has shown it a new password, MySQL refuses many clients without TLS.
-            node.engine.client_login_error().await;
+            node.diagnostics.client_login_error().await;
         }
     }
 }

@@ -99,7 +99,7 @@ impl Chain {
             note(
                 node,
                 site,
-                self.store.add_site_claim_after(self.last, claim, access).await.map_err(|e| failed(&e))?,
+                self.store.add_site_claim(self.last, claim, access).await.map_err(|e| failed(&e))?,
             );
         }
         Ok(())

@@ -97,7 +97,9 @@ pub(super) async fn carry_claim(node: &Core, store: &Store) -> Result<(), StoreE
     let Some(before) = before else { return Ok(()) };
     let read = async { store.open_other(&before.series).await?.newest_site_claim(None).await };
     match read.await {
-        Ok(Some(last)) if last.claim.is_restore => store.add_site_claim(None, last.claim, last.access).await,
+        Ok(Some(last)) if last.claim.is_restore => {
+            store.add_site_claim(0, last.claim, last.access).await.map(drop)
+        }
         Err(error @ StoreError::Bucket { .. }) => Err(error),
         // Damage in the old series must not end the backups.
         _ => Ok(()),

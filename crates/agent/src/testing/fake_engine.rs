@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -10,11 +11,16 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_engine_core::{
-    AdoptionResult, CommitTimes, CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome,
-    Inspection, Measurements, ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream,
+    AdoptionResult, BackupSource, CommitTimes, Connections, CopyId, CopyState, Credentials, DataOrigin,
+    Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup, Finding, FollowOutcome,
+    Inspection, Measurements, Observation, OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest,
+    PendingRestart, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication,
+    ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, Moment, NodeName, SyncSetting};
+use trine_protocol::{
+    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
+};
 
 use super::{POSITION, wait_for};
 
@@ -127,18 +133,101 @@ impl FakeEngine {
 
 #[async_trait]
 impl Engine for FakeEngine {
-    fn kind(&self) -> &'static str {
-        "postgres"
+    fn set_peers(&self, _: Arc<dyn PeerConnector>) {}
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        None
+    }
+
+    fn replica(&self, _: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        None
+    }
+
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts::default()
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
         Ok(self.seen().process)
     }
 
+    async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "this is a test".to_owned() })
+    }
+}
+
+#[async_trait]
+impl Observation for FakeEngine {
+    fn kind(&self) -> &'static str {
+        "postgres"
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.process.subscribe()
+    }
+
     async fn inspect(&self) -> Inspection {
         self.seen()
     }
 
+    fn request_progress(&self) {}
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        let seen = self.seen();
+        Ok(EpochHistory {
+            identity: CopyId(1),
+            forks: Vec::new(),
+            epoch: Epoch(seen.timeline.unwrap_or_default()),
+            end: seen.position.unwrap_or_default().offset,
+            rewind_ready: seen.rewind_ready,
+            standby_names: None,
+            machine: None,
+            log_start: None,
+        })
+    }
+
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        None
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        None
+    }
+
+    async fn versions(&self) -> Versions {
+        Versions::default()
+    }
+
+    async fn check_reachable(&self, _: &Upstream) -> io::Result<()> {
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for FakeEngine {
+    async fn barrier(&self, _: Epoch) -> Result<(), EngineError> {
+        self.begin("barrier").await
+    }
+}
+
+#[async_trait]
+impl Replication for FakeEngine {
     async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         Ok(Some(CopyId(1)))
     }
@@ -147,10 +236,6 @@ impl Engine for FakeEngine {
         self.begin("bootstrap").await?;
         self.change(|seen| seen.copy = CopyState::Complete);
         Ok(CopyId(1))
-    }
-
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "this is a test".to_owned() })
     }
 
     async fn start(&self) -> Result<(), EngineError> {
@@ -171,28 +256,22 @@ impl Engine for FakeEngine {
         Ok(if is_reset { Sealed::with_reset_log(position) } else { Sealed::at(position) })
     }
 
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        Ok(None)
+    }
+
     async fn promote(&self, epoch: Epoch, _: &BTreeSet<NodeName>, _: Sealed) -> Result<(), EngineError> {
         self.begin("promote").await?;
         self.change(|seen| (seen.role, seen.timeline) = (Some(Role::Primary), Some(epoch.0)));
         Ok(())
     }
 
-    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        Ok(())
+    async fn set_sync(&self, _: &SyncSetting) -> Result<(), EngineError> {
+        self.begin("set_sync").await
     }
 
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        let seen = self.seen();
-        Ok(EpochHistory {
-            identity: CopyId(1),
-            forks: Vec::new(),
-            epoch: Epoch(seen.timeline.unwrap_or_default()),
-            end: seen.position.unwrap_or_default().offset,
-            rewind_ready: seen.rewind_ready,
-            standby_names: None,
-            machine: None,
-            log_start: None,
-        })
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
     async fn follow(&self, _: &Upstream, _: &EpochHistory) -> Result<FollowOutcome, EngineError> {
@@ -211,6 +290,31 @@ impl Engine for FakeEngine {
         self.begin("rejoin").await
     }
 
+    async fn fetch_log(
+        &self,
+        _: trine_store::Store,
+        _: &EpochHistory,
+        _: &watch::Sender<Progress>,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    async fn append_log(&self, _: trine_store::LogReader) -> Result<u64, EngineError> {
+        Err(EngineError::Unsupported { operation: "follow the store of", kind: self.kind() })
+    }
+
+    async fn check_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     async fn rebuild_from(
         &self,
         _: &Upstream,
@@ -223,24 +327,18 @@ impl Engine for FakeEngine {
         Ok(())
     }
 
-    async fn set_sync(&self, _: &SyncSetting) -> Result<(), EngineError> {
-        self.begin("set_sync").await
+    async fn rebuild_from_backup(
+        &self,
+        _: FetchedBackup,
+        _: ReplicationStopped,
+        _: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        Err(EngineError::Unsupported { operation: "restore a node of", kind: self.kind() })
     }
+}
 
-    async fn barrier(&self, _: Epoch) -> Result<(), EngineError> {
-        self.begin("barrier").await
-    }
-
-    async fn prepare_stop(&self) -> Result<(), EngineError> {
-        self.begin("prepare_stop").await
-    }
-
-    async fn stop(&self) -> Result<(), EngineError> {
-        self.begin("stop").await?;
-        self.end();
-        Ok(())
-    }
-
+#[async_trait]
+impl Fencing for FakeEngine {
     fn kill(&self) {
         self.calls.send_modify(|calls| calls.push("kill"));
         if *self.held.borrow() != Some("kill") {
@@ -253,10 +351,103 @@ impl Engine for FakeEngine {
         *known = (*known).max(Some(deadline));
     }
 
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.process.subscribe()
+    async fn prepare_stop(&self) -> Result<(), EngineError> {
+        self.begin("prepare_stop").await
     }
 
+    fn is_stop_slow(&self) -> bool {
+        false
+    }
+
+    async fn stalled(&self, limit: std::time::Duration) {
+        tokio::time::sleep(limit).await;
+    }
+
+    async fn stop(&self) -> Result<(), EngineError> {
+        self.begin("stop").await?;
+        self.end();
+        Ok(())
+    }
+
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.stop().await
+    }
+
+    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.barrier(epoch).await
+    }
+}
+
+#[async_trait]
+impl Connections for FakeEngine {
+    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
+        // The other end is dropped: the database closes the connection.
+        Ok(Box::new(tokio::io::duplex(1024).0))
+    }
+
+    async fn read_offset(&self, _: Role) -> Result<u64, EngineError> {
+        Err(EngineError::NotRunning)
+    }
+
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        None
+    }
+
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        tracing::warn!(
+            %from,
+            ?request,
+            kind = self.kind(),
+            "this engine accepts no streams from other nodes"
+        );
+        drop(stream);
+    }
+
+    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Passwords for FakeEngine {
+    fn set_credentials(&self, _: &Credentials) -> Option<PendingRestart> {
+        None
+    }
+
+    async fn load_credentials(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn set_app_password(&self, _: bool) -> Result<(), EngineError> {
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Verifier for FakeEngine {
+    async fn is_verification_due(&self, _: std::time::Duration) -> bool {
+        false
+    }
+
+    async fn verify(&self, _: Option<u64>, _: &watch::Sender<Verification>) -> Result<(), EngineError> {
+        Err(EngineError::Unsupported { operation: "compare the copies of", kind: self.kind() })
+    }
+
+    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+        Ok(None)
+    }
+}
+
+#[async_trait]
+impl Diagnostics for FakeEngine {
     async fn measure(&self) -> Option<Measurements> {
         self.begin("measure").await.ok()?;
         Some(Measurements { max_connections: Some(100), ..Measurements::default() })
@@ -266,12 +457,31 @@ impl Engine for FakeEngine {
         Some(CommitTimes { local: None, replication: Duration::from_millis(2) })
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
-        // The other end is dropped: the database closes the connection.
-        Ok(Box::new(tokio::io::duplex(1024).0))
+    async fn standby_flush_time(&self) -> Option<std::time::Duration> {
+        None
     }
 
-    async fn check_reachable(&self, _: &Upstream) -> io::Result<()> {
-        Err(io::ErrorKind::ConnectionRefused.into())
+    async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
+        Ok(Vec::new())
+    }
+
+    async fn client_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn client_login_error(&self) -> Option<String> {
+        None
+    }
+
+    async fn check_version(&self, _: &str) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn switchover_blocker(&self) -> Result<Option<String>, EngineError> {
+        Ok(None)
+    }
+
+    fn outside_folders(&self) -> BTreeSet<std::path::PathBuf> {
+        BTreeSet::new()
     }
 }

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use trine_engine_core::Engine as _;
+use trine_engine_core::Observation as _;
 use trine_platform::{BoxStream, Listener, Network, RelayThreads};
 use trine_protocol::NodeName;
 use trine_transport::{CallRefused, Identity, PeerServer, Service, response_body};
@@ -41,6 +41,7 @@ impl FakePrimary {
             primary.clone(),
             RelayThreads::inline(),
             Handle::current(),
+            Arc::new(trine_platform::BootClock),
             CancellationToken::new(),
         ));
         primary

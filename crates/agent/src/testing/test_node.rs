@@ -7,7 +7,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 use tokio::sync::{Notify, watch};
 use trine_config::{Config, Secrets};
-use trine_engine_core::{CopyState, Inspection, ProcessState};
+use trine_engine_core::{CopyState, Engine, Inspection, ProcessState};
 use trine_metrics::{Metrics, SeriesHistory};
 use trine_platform::{Clock, Disk, FileDisk, Network};
 use trine_protocol::{Epoch, Position};
@@ -16,9 +16,8 @@ use trine_transport::{Authority, Identity, Peers};
 use super::fake_primary::{Answers, FakePrimary};
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
 use crate::node::{
-    Administering, Availability, ClusterView, Connections, DrillStore, EventLog, Fencing, Investigation,
-    LocalVoter, Measuring, Node, Notifier, Observation, ReconcilerState, ReplicaRegistry, Replication,
-    ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
+    Availability, ClusterView, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
+    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
 };
 
 const CLUSTER: &str = "test";
@@ -65,14 +64,20 @@ impl TestNode {
         let clock: Arc<dyn Clock> = Arc::new(TestClock::start());
         let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(config.state_dir()).unwrap());
         let engine = Arc::new(FakeEngine::new());
+        let parts = engine.clone().optional_parts();
         let consensus = Arc::new(FakeConsensus::new(&config));
         let metrics = Metrics::new(&config.cluster, config.node.as_str());
         let node = Arc::new(Node {
             reports: ReportStore::new(config.node.clone(), clock.clone()),
             ticks: Ticks::start(std::time::Duration::ZERO),
-            fencing: Fencing::of(engine.clone()),
-            connections: Connections::of(engine.clone()),
-            administering: Arc::new(Administering::of(engine.clone()).into()),
+            fencing: engine.clone(),
+            connections: engine.clone(),
+            diagnostics: engine.clone(),
+            parameters: parts.parameters,
+            accounts: parts.accounts,
+            sessions: parts.sessions,
+            switchover: parts.switchover,
+            account_lock: Arc::default(),
             voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
             events: Arc::new(EventLog::open(disk.clone())),
             pulse: watch::Sender::new(clock.now()),
@@ -108,10 +113,10 @@ impl TestNode {
             })),
             core: Arc::new(crate::node::Core {
                 floor: crate::node::Saved::floor(disk.clone()),
-                barriers: crate::node::Barriers::of(engine.clone()),
+                barriers: engine.clone(),
                 problems: watch::Sender::default(),
                 clock: clock.clone(),
-                engine: Observation::of(engine.clone()),
+                engine: engine.clone(),
                 consensus: consensus.clone(),
                 peers: Arc::new(peers(&config, primary, consensus.clone())),
                 serving: Arc::new(Serving::new(clock.clone())),
@@ -132,14 +137,6 @@ impl TestNode {
         });
         node.inspect().await;
         Self { node, engine, consensus, disk, _folder: folder }
-    }
-
-    pub(crate) fn replication(&self) -> Replication {
-        Replication::of(self.engine.clone())
-    }
-
-    pub(crate) fn measuring(&self) -> Measuring {
-        Measuring::of(self.engine.clone())
     }
 
     /// Makes this node the open primary of `epoch`, with a lease of one minute.

@@ -45,7 +45,7 @@ pub(crate) async fn own_versions(
     }
     let found = node.host.installed(node.state().level).await?;
     if !running.is_empty() && running != found.database {
-        node.engine.check_version(&found.database).await.map_err(|error| error.chain())?;
+        node.diagnostics.check_version(&found.database).await.map_err(|error| error.chain())?;
     }
     let inode = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let is_new_agent = inode(Path::new(own_program::PATH)) != inode(&own_program::installed());

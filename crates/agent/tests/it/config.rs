@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::Duration;
 
-use trine_agent::{Config, ConfigError, Durability, EngineKind, NotifySecret, Secrets};
+use trine_config::{Config, ConfigError, Durability, EngineKind, NotifySecret, Secrets};
 
 const GOOD: &str = r#"
 cluster = "demo"

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use trine_agent::{Config, ConfigError, NotifySecret, Secrets};
+use trine_config::{Config, ConfigError, NotifySecret, Secrets};
 use trine_notify::{DeliveryMethod, NotificationSeverity};
 
 const NODE: &str = "cluster = 'demo'\ncluster_id = '3f1c'\nnode = 'n1'\ndir = '/var/lib/trine'\n\

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use trine_agent::{Config, ConfigError, EngineKind, Grade};
+use trine_config::{Config, ConfigError, EngineKind, Grade};
 
 const HEAD: &str = "cluster = \"demo\"\ncluster_id = \"3f1c\"\nnode = \"n1\"\ndir = \"/var/lib/trine\"\n";
 const MEMBERS: &str = "[[members]]\nname = \"n1\"\nzone = \"a\"\naddress = \"127.0.0.1\"\n";

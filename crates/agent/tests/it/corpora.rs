@@ -33,7 +33,7 @@ targets! {
     trine_dns: dns;
     trine_endpoint: mysql_move, mysql_session, mysql_startup, postgres_move, postgres_record,
         postgres_session, postgres_sql, postgres_startup, proxy_header;
-    trine_engine: mariadb_binlog, mysql_gtid_sets, replication;
+    trine_engine_mysql: mariadb_binlog, mysql_gtid_sets, replication;
     trine_store: store_objects;
     trine_transport: peer_certificate, peer_preface;
     trine_volume: volume_checkpoint, volume_entries, volume_frames;

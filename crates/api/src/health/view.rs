@@ -21,7 +21,6 @@ pub trait NodeHealth: Send + Sync + 'static {
 
 /// The part of a node's state that is about its place in the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PlatformView {
     /// Whether another node runs, and its calls do not arrive here.
     pub is_unreached: bool,

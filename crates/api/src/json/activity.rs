@@ -8,7 +8,6 @@ use trine_protocol::{DatabaseActivity, NodeName};
 
 /// What the databases of all nodes do.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct Activity {
     /// The primary is the first.
     pub nodes: Vec<NodeActivity>,
@@ -16,7 +15,6 @@ pub struct Activity {
 
 /// What the database of one node does.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct NodeActivity {
     /// The node.
     pub node: NodeName,
@@ -63,7 +61,6 @@ impl Activity {
 /// A request to end a session, or to cancel its statement.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct EndSessionRequest {
     /// The node whose database has the session.
     pub node: NodeName,

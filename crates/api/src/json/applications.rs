@@ -23,7 +23,6 @@ pub struct ApplicationRequest {
 /// A request to give a user a right.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct GrantRequest {
     /// The user.
     pub user: String,
@@ -55,7 +54,6 @@ pub struct ApplicationOutcome {
 /// The answer to a change of users or databases.
 #[derive(Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "ApplicationOutcome")]
-#[non_exhaustive]
 pub struct ApplicationAnswer {
     /// What the change does.
     #[serde(flatten)]

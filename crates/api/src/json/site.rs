@@ -6,7 +6,6 @@ use trine_protocol::{NodeName, Site, SiteSource, SiteStage, SourceComparison};
 
 /// How a cluster stands towards its source.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SiteStatus {
     /// The kind of source.
     pub source: SiteSource,
@@ -69,7 +68,6 @@ impl From<&Site> for SiteStatus {
 /// What a person wants of a site.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SiteAction {
     /// Let other sites follow this cluster.
     Allow,
@@ -90,7 +88,6 @@ pub enum SiteAction {
 /// A request about a site. It is refused as unsafe while something is in its way that may pass.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct SiteRequest {
     /// What to do.
     pub action: SiteAction,
@@ -122,7 +119,6 @@ impl From<SiteAction> for SiteRequest {
 
 /// The answer to a [`SiteRequest`]. The status shows when it is done.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct SiteAnswer {
     /// What the request does, for people.
     pub effect: String,

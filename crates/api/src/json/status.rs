@@ -109,7 +109,6 @@ pub struct Status {
 // the node's name. Generated clients keep the name of their class.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Status")]
-#[non_exhaustive]
 pub struct FullStatus {
     /// The keys of version 0.2.0.
     #[serde(flatten)]

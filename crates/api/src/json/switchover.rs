@@ -22,7 +22,6 @@ pub struct SwitchoverRequest {
 /// A rebuild with all of its options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[non_exhaustive]
 pub struct RebuildRequest {
     /// The node that gets a new copy.
     pub node: NodeName,

@@ -99,7 +99,6 @@ impl TlsScheme {
 
 /// The answer to a request for the connection strings.
 #[derive(Clone, Debug, Serialize, Deserialize, schemars::JsonSchema)]
-#[non_exhaustive]
 pub struct ClientAccess {
     /// The strings without timeouts.
     #[serde(flatten)]

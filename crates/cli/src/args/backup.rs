@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use jiff::Timestamp;
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::NodeName;
 use trine_store::{RestoreTarget, StoreUrl};
 

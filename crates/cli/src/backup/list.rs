@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trine_agent::CatalogView;
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_platform::{BootClock, Clock};
 use trine_store::{Catalog, RecoveryWindow, RestorePoint, RestoreTarget};
 

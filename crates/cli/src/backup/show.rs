@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use trine_agent::CatalogView;
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
 use super::hold::hold_json;

@@ -9,7 +9,7 @@ use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use trine_agent::{VERIFIER_VERSION, VerifyFolder};
 use trine_config::{Config, SECRETS_FILE, Secrets};
-use trine_engine::EngineError;
+use trine_engine_core::EngineError;
 use trine_platform::{BootClock, Clock};
 use trine_restore::{RestoreEvent, RestoreJob};
 use trine_store::{

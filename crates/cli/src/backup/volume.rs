@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use trine_config::{Config, EngineKind, SECRETS_FILE, Secrets};
-use trine_engine::volume::{PRESETS, PRESETS_WITH_STORED_PASSWORD};
+use trine_description::{PRESETS, PRESETS_WITH_STORED_PASSWORD};
 use trine_store::Descriptor;
 
 use crate::create::io_failure;

@@ -10,8 +10,8 @@ use trine_config::{
     Config, ConfigError, EngineKind, NotifyReceiver, SECRETS_FILE, Secrets, StoreConfig, load_store_keys,
     read_secret_file, typed,
 };
-use trine_engine::mysql::{Dialect, apparmor_advice};
 use trine_engine_core::common::account::Account;
+use trine_engine_mysql::{Dialect, apparmor_advice};
 use trine_platform::{Network, TcpNetwork};
 use trine_store::{Store, StoreError};
 

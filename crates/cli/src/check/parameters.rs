@@ -7,10 +7,10 @@ use std::{fs, io};
 use tempfile::TempDir;
 use trine_config::typed::shorten;
 use trine_config::{Config, EngineKind};
-use trine_engine::EngineError;
-use trine_engine::postgres::missing_libraries;
+use trine_engine_core::EngineError;
 use trine_engine_core::common::misspelling::DID_YOU_MEAN;
 use trine_engine_core::common::safe_fs;
+use trine_engine_postgres::missing_libraries;
 use trine_platform::BootClock;
 
 use super::file::line_of;
@@ -85,7 +85,11 @@ pub(super) async fn refusals(config: &Config, node: Option<&Path>) -> Vec<Refusa
     while all.len() < MAX_REFUSALS {
         let engine = trine_engine::engine_in(folder.path(), &config, &new_secrets(), Arc::new(BootClock));
         let is_open = engine.is_ok();
-        let Err(error) = async { engine?.validate_settings().await }.await else { break };
+        let validated = async {
+            let Some(parameters) = engine?.optional_parts().parameters else { return Ok(()) };
+            parameters.validate_settings().await
+        };
+        let Err(error) = validated.await else { break };
         let message = error.chain();
         let setting = remove_refused(&mut config, &message);
         let says = |words| message.contains(words);

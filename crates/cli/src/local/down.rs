@@ -1,9 +1,8 @@
 //! `trine local down`: stops all processes of a local cluster, and checks that they have ended.
 
-use std::fs;
-use std::io;
 use std::path::Path;
 use std::time::Duration;
+use std::{fs, io};
 
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
@@ -148,7 +147,7 @@ fn end_containers(nodes: &[&LocalNode]) -> CliResult<usize> {
         views.flatten().map(|entry| entry.path()).chain([node.dir.clone()]).collect::<Vec<_>>()
     };
     for (node, dir) in nodes.iter().flat_map(|node| folders(node).into_iter().map(move |dir| (node, dir))) {
-        count += trine_engine::volume::end_containers(&dir).map_err(|left| {
+        count += trine_description::end_containers(&dir).map_err(|left| {
             Failure::failed(format!(
                 "the container of {} can't be ended: processes {left:?} are left",
                 node.name

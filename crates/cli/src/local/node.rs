@@ -14,8 +14,7 @@ use crate::args::{LocalNodeArgs, StartNodeArgs};
 use crate::client::node_api_url;
 use crate::create::{create_file, create_folder, io_failure, rename_durably};
 use crate::failure::CliResult;
-use crate::print;
-use crate::wait;
+use crate::{print, wait};
 
 use super::cluster::{LocalCluster, LocalNode};
 use super::{down, ports};

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use trine_agent::{Config, Secrets};
+use trine_config::{Config, Secrets};
 use trine_transport::Identity;
 
 fn init(out: &Path, rest: &[&str]) -> Output {

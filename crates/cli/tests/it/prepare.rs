@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use trine_agent::{Config, Secrets};
+use trine_config::{Config, Secrets};
 
 /// Returns the exit code and all output.
 fn node(top: &Path, words: &str) -> (i32, String) {

@@ -82,6 +82,7 @@ impl Node {
             service,
             RelayThreads::inline(),
             Handle::current(),
+            Arc::new(trine_platform::BootClock),
             stop.clone(),
         ));
         self.server = Some((stop, task));

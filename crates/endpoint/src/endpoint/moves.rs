@@ -29,13 +29,8 @@ async fn until(is_done: impl Fn() -> bool) {
 }
 
 impl Endpoint {
-    /// Asks the database what each session holds. All sessions go on unchanged.
-    pub async fn survey(&self) -> Vec<SessionVerdict> {
-        self.survey_at(|_| true).await
-    }
-
-    /// Like [`Self::survey`], but returns only the sessions of some databases.
-    pub async fn survey_at(&self, is_meant: impl Fn(&Target) -> bool) -> Vec<SessionVerdict> {
+    /// Asks the database what each session at the meant targets holds. All sessions go on unchanged.
+    pub async fn survey(&self, is_meant: impl Fn(&Target) -> bool) -> Vec<SessionVerdict> {
         let survey = self.capture_all(None, TRANSACTION_WAIT).await;
         let verdict = |record: &SessionRecord| {
             let obstacle = match record {
@@ -70,14 +65,11 @@ impl Endpoint {
     /// Captures the idle sessions before the pause that ends `epoch`. If there are many, they also leave the
     /// primary. Each of these comes back with its next request, with the next epoch, or after
     /// [`Self::call_off`].
-    pub async fn prepare(&self, epoch: Epoch) {
-        self.prepare_with_grace(epoch, Duration::ZERO).await;
-    }
-
-    /// Like [`Self::prepare`]. Also waits for at most `grace` until each transaction, cursor and lock that is
+    ///
+    /// Also waits for at most `grace` until each transaction, cursor and lock that is
     /// open now has ended. The pause then waits for those that begin later, but not for these. Returns the
     /// number of sessions that still have one.
-    pub async fn prepare_with_grace(&self, epoch: Epoch, grace: Duration) -> usize {
+    pub async fn prepare(&self, epoch: Epoch, grace: Duration) -> usize {
         let (sessions, began) = (&self.shared.sessions, Instant::now());
         let more = u32::try_from(sessions.count(|_| true).saturating_sub(FEW_SESSIONS)).unwrap_or(u32::MAX);
         sessions.orders.send_if_modified(|orders| {

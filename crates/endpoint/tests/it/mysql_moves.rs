@@ -198,7 +198,7 @@ async fn play(port: &Port, moves: bool, opening: &str, steps: &[Step]) -> Vec<St
             Step::Close(which) if which < statements.len() => {
                 session.send(0, &[&[0x19], &statements[which].0[..]].concat()).await;
             }
-            Step::Survey if moves => drop(within(port.endpoint.survey()).await),
+            Step::Survey if moves => drop(within(port.endpoint.survey(|_| true)).await),
             Step::Move if moves => port.expect_move(&mut session).await,
             _ => {}
         }
@@ -270,7 +270,9 @@ async fn what_can_not_move_ends_the_session(port: &Port, is_mysql: bool) {
         let mut session = port.client("app").await;
         session.run(first).await;
         session.query(second).await;
-        assert!(within(port.endpoint.survey()).await.iter().any(|verdict| verdict.obstacle == Some(Busy)));
+        assert!(
+            within(port.endpoint.survey(|_| true)).await.iter().any(|verdict| verdict.obstacle == Some(Busy))
+        );
         session.command(b"\x1f").await;
     }
 }
@@ -314,8 +316,8 @@ async fn the_last_statements_results_stay(port: &Port) {
         for moves in [false, true] {
             let moved = port.endpoint.moves().moved;
             session.query(sql).await;
-            within(port.endpoint.survey()).await;
-            within(port.endpoint.survey()).await;
+            within(port.endpoint.survey(|_| true)).await;
+            within(port.endpoint.survey(|_| true)).await;
             if moves {
                 port.switch_over().await;
             }

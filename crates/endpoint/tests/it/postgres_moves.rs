@@ -118,7 +118,7 @@ impl Port {
     }
 
     async fn pause(&self) {
-        within(self.endpoint.survey()).await;
+        within(self.endpoint.survey(|_| true)).await;
         self.drain().await;
     }
 
@@ -306,7 +306,7 @@ async fn compare(site: &Site, user: &str, steps: &[Step]) {
         match step {
             Step::Request(index) => ask_both(&requests()[*index]).await,
             Step::Survey => {
-                let verdicts = within(site.moving.endpoint.survey()).await;
+                let verdicts = within(site.moving.endpoint.survey(|_| true)).await;
                 assert!(verdicts.iter().all(|verdict| verdict.obstacle.is_none()), "{verdicts:?}");
             }
             Step::Move => {
@@ -386,7 +386,7 @@ async fn a_session_that_can_not_move_is_told_why() {
     late.run("prepare p as table late").await;
     admin.run("begin; lock locked").await;
 
-    let verdicts = within(site.moving.endpoint.survey()).await;
+    let verdicts = within(site.moving.endpoint.survey(|_| true)).await;
     for (client, sql, why) in &mut sessions {
         let verdict = verdicts.iter().find(|v| v.client == client.stream.local_addr().unwrap()).unwrap();
         assert_eq!(verdict.obstacle, Some(*why), "{sql}");
@@ -425,7 +425,7 @@ async fn a_lock_gets_its_time_before_the_pause_while_others_go_on() {
     let [mut migration, mut forgotten, mut other] =
         [port.client("app").await, port.client("app").await, port.client("app").await];
     migration.run("select pg_advisory_lock(1)").await;
-    let mut prepared = std::pin::pin!(port.endpoint.prepare_with_grace(Epoch(1), Duration::from_secs(600)));
+    let mut prepared = std::pin::pin!(port.endpoint.prepare(Epoch(1), Duration::from_secs(600)));
     let work = async {
         for _ in 0..20 {
             migration.run("select pg_sleep(0.01)").await;
@@ -443,14 +443,14 @@ async fn a_lock_gets_its_time_before_the_pause_while_others_go_on() {
 
     // A transaction that outlasts its time does not hold up the pause.
     forgotten.run("begin; select 1").await;
-    assert_eq!(port.endpoint.prepare_with_grace(Epoch(2), Duration::from_secs(2)).await, 1);
+    assert_eq!(port.endpoint.prepare(Epoch(2), Duration::from_secs(2)).await, 1);
     port.switch_over().await;
     other.run("select 1").await;
     forgotten.expect_end(Unmovable::Busy).await;
 
     // Sessions share a reading of the locks, but none that is older than their last statement.
     port.endpoint.call_off();
-    within(port.endpoint.survey()).await;
+    within(port.endpoint.survey(|_| true)).await;
     migration.run("select pg_advisory_lock(2)").await;
     port.drain().await;
     port.resume();

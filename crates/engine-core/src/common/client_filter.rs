@@ -12,7 +12,6 @@ use trine_platform::{BoxFuture, BoxStream, RateLimitedLog};
 
 /// What happens to a message. The numbers are its length in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Verdict {
     /// More of its bytes must come first.
     Incomplete,

@@ -166,16 +166,16 @@ impl ReplicaDatabase for MysqlReplica {
         Ok(())
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
-        self.connect_client(ClientOrigin::default()).await
-    }
-
-    async fn connect_client(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
+    async fn connect(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
         self.mysql.connect_client(origin).await
     }
 
     async fn kill_session(&self, request: KillRequest) -> Result<KillOutcome, EngineError> {
         self.mysql.kill_session(request).await
+    }
+
+    fn problem(&self) -> Option<String> {
+        None
     }
 
     fn pid(&self) -> Option<u32> {

@@ -54,18 +54,19 @@ impl Mysql {
                 (true, Some(_)) => "idle in transaction",
                 (true, None) => "idle",
             };
-            let mut found = DatabaseSession::default();
-            found.id = id;
-            found.user = text(row, 1).unwrap_or_default();
-            found.database = text(row, 2).unwrap_or_default();
-            found.application = text(row, 8).unwrap_or_default();
-            found.state = state.to_owned();
-            found.seconds = column(row, 4).unwrap_or_default();
-            found.transaction_seconds = transaction_seconds;
-            found.wait = text(row, 6);
-            found.blocked_by = waits.iter().filter(|(waiter, _)| *waiter == id).map(|(_, by)| *by).collect();
-            found.statement = text(row, 7);
-            Some(found)
+            Some(DatabaseSession {
+                id,
+                user: text(row, 1).unwrap_or_default(),
+                database: text(row, 2).unwrap_or_default(),
+                application: text(row, 8).unwrap_or_default(),
+                state: state.to_owned(),
+                seconds: column(row, 4).unwrap_or_default(),
+                transaction_seconds,
+                wait: text(row, 6),
+                blocked_by: waits.iter().filter(|(waiter, _)| *waiter == id).map(|(_, by)| *by).collect(),
+                statement: text(row, 7),
+                client: None,
+            })
         });
         // The statistics name no user. The agent's own statements are in no database.
         let query = format!(

@@ -14,7 +14,8 @@ use trine_engine_core::common::files::{give_tree, sync_all, write_readable};
 use trine_engine_core::common::threads::Threads;
 use trine_engine_core::{CopyState, EngineError, ReplicaDatabase, ReplicaProgress};
 use trine_platform::{BoxStream, LocalStream};
-use trine_protocol::{ClientOrigin, Epoch, Position};
+use trine_protocol::{ClientOrigin, KillOutcome, KillRequest};
+use trine_protocol::{Epoch, Position};
 use trine_store::{LogHistory, LogReader};
 
 use super::tablespace_filter::TablespaceFilter;
@@ -231,11 +232,7 @@ impl ReplicaDatabase for PostgresReplica {
         Ok(())
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
-        self.connect_client(ClientOrigin::default()).await
-    }
-
-    async fn connect_client(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
+    async fn connect(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
         let ready = self.ready.load(Ordering::SeqCst);
         let socket = LocalStream::connect(self.postgres.paths.socket(self.postgres.config.port)).await?;
         // A database that was started meanwhile still lets `trine` in without a password.
@@ -243,6 +240,10 @@ impl ReplicaDatabase for PostgresReplica {
             return Err(io::Error::other("the database is starting"));
         }
         Ok(self.postgres.filter_login(&self.threads, ready, origin, Box::new(socket)))
+    }
+
+    async fn kill_session(&self, _: KillRequest) -> Result<KillOutcome, EngineError> {
+        Ok(KillOutcome::Unknown)
     }
 
     fn pid(&self) -> Option<u32> {

@@ -49,19 +49,18 @@ impl Postgres {
         let session = self.session().await?;
         let rows = session.client.query(&query, &[]).await.map_err(EngineError::sql(ACTION))?;
         let id = |pid: i32| u64::from(pid.unsigned_abs());
-        let sessions = rows.iter().map(|row| {
-            let mut found = DatabaseSession::default();
-            found.id = id(row.get(0));
-            found.user = text(row, 1).unwrap_or_default();
-            found.database = text(row, 2).unwrap_or_default();
-            found.application = row.try_get(3).unwrap_or_default();
-            found.state = row.get(4);
-            found.seconds = row.try_get(5).unwrap_or_default();
-            found.transaction_seconds = row.get(6);
-            found.wait = row.get(7);
-            found.blocked_by = row.get::<_, Vec<i32>>(8).into_iter().map(id).collect();
-            found.statement = text(row, 9);
-            found
+        let sessions = rows.iter().map(|row| DatabaseSession {
+            id: id(row.get(0)),
+            user: text(row, 1).unwrap_or_default(),
+            database: text(row, 2).unwrap_or_default(),
+            application: row.try_get(3).unwrap_or_default(),
+            state: row.get(4),
+            seconds: row.try_get(5).unwrap_or_default(),
+            transaction_seconds: row.get(6),
+            wait: row.get(7),
+            blocked_by: row.get::<_, Vec<i32>>(8).into_iter().map(id).collect(),
+            statement: text(row, 9),
+            client: None,
         });
         let statements = self.statement_costs(&session).await.map_err(|error| error.chain());
         self.return_session(session);

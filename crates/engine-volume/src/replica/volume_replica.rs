@@ -15,6 +15,7 @@ use trine_engine_core::guard::blocking;
 use trine_engine_core::{EngineError, ReplicaDatabase, ReplicaOptions, ReplicaProgress};
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::Moment;
+use trine_protocol::{ClientOrigin, KillOutcome, KillRequest};
 use trine_store::LogReader;
 use trine_volume::VolumeError;
 
@@ -173,9 +174,13 @@ impl ReplicaDatabase for VolumeReplica {
         self.apply_batch(from, batch).await.map(drop)
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
+    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
         let serving = self.status.borrow().serving.clone();
         serving.ok_or(io::ErrorKind::ConnectionRefused)?.connect().await
+    }
+
+    async fn kill_session(&self, _: KillRequest) -> Result<KillOutcome, EngineError> {
+        Ok(KillOutcome::Unknown)
     }
 
     fn pid(&self) -> Option<u32> {

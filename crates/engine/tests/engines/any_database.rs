@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use trine_engine::guard::GuardCommand;
-use trine_engine::volume::{
+use trine_description::{
     CheckAnswer, DatabaseDescription, DatabaseSpec, DatabaseTable, Instance, Placeholders, preset,
 };
-use trine_engine::{EngineError, ProcessState};
+use trine_engine_core::guard::GuardCommand;
+use trine_engine_core::{EngineError, ProcessState};
 use trine_platform::{BootClock, Clock};
 
 use crate::wait::wait_stopped;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use trine_engine::volume::{DatabaseSpec, DatabaseTable, Instance, Placeholders, preset};
+use trine_description::{DatabaseSpec, DatabaseTable, Instance, Placeholders, preset};
 use trine_platform::{BootClock, Clock};
 
 use crate::any_database::guard_command;

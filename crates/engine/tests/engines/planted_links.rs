@@ -1,23 +1,25 @@
 //! The agent runs as root, and the database's user puts links into its own folders at any moment. Through
 //! these links the agent must neither read what only root can read nor change what only root can change.
 
-use std::fs::{self, Permissions};
+use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
+use std::thread::JoinHandle;
 use std::time::Duration;
+use std::{fs, thread};
 
 use rustix::fs::{CWD, Gid, RenameFlags, Uid, renameat_with};
 use rustix::thread::{set_thread_gid, set_thread_groups, set_thread_uid};
 use tokio::time::timeout;
-use trine_engine::mysql::Dialect;
-use trine_engine::volume::{VolumeConfig, VolumeEngine};
-use trine_engine::{
-    Engine, EngineError, EpochHistory, ProcessState, Progress, ReplicationStopped, SyncSetting, Upstream,
+use trine_engine_core::engine::*;
+use trine_engine_core::{
+    EngineError, EpochHistory, ProcessState, Progress, ReplicationStopped, SyncSetting, Upstream,
 };
+use trine_engine_mysql::Dialect;
+use trine_engine_volume::{VolumeConfig, VolumeEngine};
 use trine_platform::BootClock;
 use trine_protocol::Epoch;
 use trine_volume::VolumeSettings;
@@ -256,7 +258,6 @@ async fn volume_agent_follows_no_planted_link() {
         dir: dir.to_owned(),
         spec: node.spec.clone(),
         settings: VolumeSettings::default(),
-        verify_every: None,
         guard: any_database::guard_command(),
         identity: IDENTITY,
     };

@@ -1,21 +1,22 @@
 //! The copy of a former primary on a volume, whose log has an end that the new primary does not have.
 
-use std::fs::{self, File};
-use std::io;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fs, io};
 
 use async_trait::async_trait;
 use tempfile::TempDir;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use trine_engine::volume::{VolumeConfig, VolumeEngine};
-use trine_engine::{
-    CopyId, CopyState, Engine, EngineError, EpochHistory, FollowOutcome, Fork, PeerConnector, PeerRequest,
-    Progress, ReplicationStopped, SyncSetting, Upstream,
+use trine_engine_core::engine::*;
+use trine_engine_core::{
+    CopyId, CopyState, EngineError, EpochHistory, FollowOutcome, Fork, PeerConnector, PeerRequest, Progress,
+    ReplicationStopped, SyncSetting, Upstream,
 };
+use trine_engine_volume::{VolumeConfig, VolumeEngine};
 use trine_platform::{BootClock, BoxStream};
 use trine_protocol::{Epoch, NodeName};
 use trine_volume::{
@@ -127,7 +128,6 @@ impl Returned {
             dir: node.dir.path().to_owned(),
             spec: node.spec.clone(),
             settings: VolumeSettings::default(),
-            verify_every: None,
             guard: guard_command(),
             identity: IDENTITY,
         };

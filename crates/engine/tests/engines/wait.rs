@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine::volume::Instance;
-use trine_engine::{Engine, Measurements, ProcessState};
+use trine_description::Instance;
+use trine_engine_core::engine::*;
+use trine_engine_core::{Measurements, ProcessState};
 
 /// How long a state may take. The limit only ends a test that hangs.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);

@@ -18,7 +18,6 @@ use crate::postgres::roles;
 use crate::server::Server;
 
 /// Where a dump is.
-#[non_exhaustive]
 pub enum Dump {
     /// PostgreSQL's directory format.
     Folder(PathBuf),
@@ -27,7 +26,6 @@ pub enum Dump {
 }
 
 /// The import of one dump.
-#[non_exhaustive]
 pub struct Import<'a> {
     config: &'a Config,
     database: &'a str,

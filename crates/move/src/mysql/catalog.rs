@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trine_engine::mysql::move_checks::{IN_SYSTEM_DATABASES, IS_USERS_SYSTEM_TABLE};
+use trine_engine_mysql::move_checks::{IN_SYSTEM_DATABASES, IS_USERS_SYSTEM_TABLE};
 
-use super::accounts::{self, APP, HAS_HOST_NAME, OWN_USERS};
+use super::accounts::{APP, HAS_HOST_NAME, OWN_USERS};
 use super::copy::ZONE_TABLES;
 use super::schema::{Column, layouts};
-use super::{defaults, is_listed, of_users, quoted, requirements, settings};
+use super::{accounts, defaults, is_listed, of_users, quoted, requirements, settings};
 use crate::compare::{Catalog, Table, queries};
 use crate::error::{MoveResult, answer};
 use crate::server::{Row, Session};

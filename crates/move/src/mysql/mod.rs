@@ -43,7 +43,7 @@ fn is_listed(words: &str, name: &str) -> bool {
 impl Session {
     /// For a session of MariaDB or MySQL.
     fn is_mariadb(&self) -> bool {
-        self.dialect == Some(trine_engine::mysql::Dialect::MariaDb)
+        self.dialect == Some(trine_engine_mysql::Dialect::MariaDb)
     }
 }
 

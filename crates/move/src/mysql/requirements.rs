@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use trine_engine::mysql::{Dialect, installed_server};
+use trine_engine_mysql::{Dialect, installed_server};
 use trine_protocol::{MoveOrders, SiteSource};
 
 use super::events::log_end;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use tokio::process::Command;
 use tokio::time::timeout;
-use trine_engine::postgres::{DEFAULTS_FILE, LOCALE, settings_text};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::{safe_fs, tool};
+use trine_engine_postgres::{DEFAULTS_FILE, LOCALE, settings_text};
 
 use super::settings::inherited;
 use crate::error::{MoveInError, MoveResult};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use trine_engine::postgres::move_checks::{DATABASES, SUPERUSER_CODE};
+use trine_engine_postgres::move_checks::{DATABASES, SUPERUSER_CODE};
 
 use super::{
     CLUSTER_ROLES, OF_PROVIDERS, OF_USERS, PROVIDERS, QUOTED, array, databases, for_version, roles, settings,

@@ -17,7 +17,7 @@ mod witness;
 
 use std::path::{Path, PathBuf};
 
-use trine_engine::postgres::move_checks::DATABASES;
+use trine_engine_postgres::move_checks::DATABASES;
 use trine_engine_core::common::quoting::postgres::{literal, quoted};
 
 pub(crate) use self::catalog::catalogs;
@@ -46,7 +46,7 @@ const CLUSTER_ROLES: &str = "('trine', 'trine_admin', 'trine_replication', 'trin
 
 /// The major version of the PostgreSQL that a node runs, and the folder of its programs.
 pub(crate) fn programs(bin_dir: Option<&Path>, data: &Path) -> MoveResult<(u32, PathBuf)> {
-    let (version, server) = trine_engine::postgres::installed_server(bin_dir, data)?;
+    let (version, server) = trine_engine_postgres::installed_server(bin_dir, data)?;
     let major = version.chars().map_while(|digit| digit.to_digit(10)).fold(0, |sum, digit| sum * 10 + digit);
     Ok((major, server.with_file_name("")))
 }

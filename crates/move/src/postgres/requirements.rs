@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use tokio::process::Command;
-use trine_engine::postgres::LOCALE;
+use trine_engine_postgres::LOCALE;
 use trine_protocol::{MoveOrders, SiteSource};
 
 use super::settings::inherited;
@@ -156,7 +156,7 @@ pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool)
             "select unnest(array[datcollate, datctype]) from pg_database where datname <> all ({}) and \
          datname in ({})",
             super::array(&orders.excluded_databases),
-            trine_engine::postgres::move_checks::DATABASES
+            trine_engine_postgres::move_checks::DATABASES
         ))
         .await?;
     locales

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use tokio::process::Command;
-use trine_engine::postgres::LOCALE;
+use trine_engine_postgres::LOCALE;
 
 use super::array;
 use crate::compare::Catalog;

@@ -11,12 +11,12 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::Child;
 use tokio::time::{Instant, sleep};
-use trine_engine::postgres::move_checks::DATABASES;
-use trine_engine::postgres::{has_diverged, is_log_missing, record_foreign_data, used_collations};
 use trine_engine_core::common::files::remove_tree;
 use trine_engine_core::common::password_hash::scram;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::process_tree;
+use trine_engine_postgres::move_checks::DATABASES;
+use trine_engine_postgres::{has_diverged, is_log_missing, record_foreign_data, used_collations};
 use trine_platform::{BootClock, Clock as _};
 use trine_protocol::{Epoch, Position, SiteStage};
 

@@ -13,7 +13,7 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 use trine_config::{Config, EngineKind};
-use trine_engine::mysql::Dialect;
+use trine_engine_mysql::Dialect;
 use trine_engine_core::common::quoting::mysql::hex_literal;
 
 pub(crate) use self::postgres::Parameters;

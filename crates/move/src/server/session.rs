@@ -53,7 +53,7 @@ pub(crate) enum Driver {
 
 pub(crate) struct Session {
     pub(crate) driver: Driver,
-    pub(crate) dialect: Option<trine_engine::mysql::Dialect>,
+    pub(crate) dialect: Option<trine_engine_mysql::Dialect>,
     /// What errors call the server.
     pub(crate) place: &'static str,
     /// The server's number for this session.

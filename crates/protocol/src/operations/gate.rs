@@ -14,7 +14,6 @@ use crate::{
 
 /// A step that takes a node out of service, or ends an epoch, although nothing forces it to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Disruption<'a> {
     /// A switchover that a person asks for, or that leaves a primary with a wrong copy.
     Switchover,
@@ -48,7 +47,6 @@ pub enum Disruption<'a> {
 
 /// The proof that [`admit`] has agreed. Whatever stops, rebuilds or replaces a node by plan takes one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct DisruptionPermit {
     /// Why writes will wait until the node is back.
     pub warning: Option<Obstacle>,

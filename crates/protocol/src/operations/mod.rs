@@ -23,7 +23,6 @@ use crate::{ClusterState, NodeName, OperatorRequest, Record, SiteStage};
 
 /// Work that changes the cluster, and has not ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[non_exhaustive]
 pub struct PlannedOperation {
     /// What it is.
     pub kind: OperationKind,
@@ -38,7 +37,6 @@ pub struct PlannedOperation {
 /// See [`PlannedOperation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum OperationKind {
     /// A switchover or failover on request: of a person, or of another operation.
     Switchover,
@@ -66,7 +64,6 @@ pub enum OperationKind {
 /// See [`PlannedOperation`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum OperationStage {
     /// It has a permit, so other disruptions wait.
     Disrupting,
@@ -79,7 +76,6 @@ pub enum OperationStage {
 
 /// The record that the nodes trust two certificate authorities. The keys stay with the operator.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct AuthorityRotation {}
 
 impl Record for AuthorityRotation {

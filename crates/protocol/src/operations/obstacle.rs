@@ -4,7 +4,6 @@ use crate::{NodeName, PlannedOperation};
 
 /// The reason for which [`admit`](crate::admit) refuses. Its text is for people.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// A person has paused automatic repair.
     #[error("the cluster is paused: run `trine resume`")]

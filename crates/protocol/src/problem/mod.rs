@@ -12,7 +12,6 @@ use crate::NodeName;
 /// A problem that a node reports.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename = "ReportedProblem", from = "released::SentProblem", into = "released::SentProblem")]
-#[non_exhaustive]
 pub struct Problem {
     /// Its row in the table.
     pub kind: AlarmKind,

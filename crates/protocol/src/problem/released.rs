@@ -20,7 +20,6 @@ pub(crate) const STEPPED_DOWN: &str = "has stepped down";
 
 /// What the alarm `no-primary` waits for. It only chooses the answer to a person.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ElectionWait {
     /// Nodes that are missing.
     Nodes,

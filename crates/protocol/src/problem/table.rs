@@ -7,7 +7,6 @@ use crate::TroubleSeverity;
 
 /// A row of the table.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct AlarmFacts {
     /// How the ids of such troubles begin. Programs rely on it.
     pub id: &'static str,
@@ -39,7 +38,6 @@ macro_rules! table {
     ($($kind:ident $id:literal $scope:ident $severity:ident $delay:literal $($bad:ident)?: $to:literal)*) => {
         /// The kind of a problem, and of the trouble and the alarm that it becomes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        #[non_exhaustive]
         pub enum AlarmKind {
             $(#[doc = concat!("`", $id, "`")] $kind,)*
         }

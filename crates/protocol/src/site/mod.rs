@@ -31,7 +31,6 @@ use crate::{ClusterState, Epoch, Position, Record};
 /// Where the data of a cluster comes from while it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SiteSource {
     /// Each node applies the log that another site ships to their store.
     Store,
@@ -54,7 +53,6 @@ impl SiteSource {
 /// How far a cluster is between following and leading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum SiteStage {
     /// It takes the source's changes, and no others.
     Following,
@@ -72,7 +70,6 @@ pub enum SiteStage {
 
 /// What consensus knows of a cluster's source.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Site {
     /// The cluster that the record is about. A restore in place inherits the record, and ignores it.
     pub cluster_id: String,
@@ -140,7 +137,6 @@ impl Record for Site {
 
 /// One link of the chain in the store. The newest one says which site may write.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SiteClaim {
     /// Counts the promotions.
     pub term: u64,
@@ -170,7 +166,6 @@ pub struct SiteClaim {
 /// What a node knows of the source.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SiteReport {
     /// The term that a node of this cluster has seen in the store since all of them last started.
     pub confirmed: Option<u64>,

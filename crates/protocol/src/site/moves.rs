@@ -9,7 +9,6 @@ use crate::{ClusterState, Record};
 /// What people have decided about a move.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct MoveOrders {
     /// How often they have asked for a new comparison.
     pub comparisons: u64,
@@ -26,7 +25,6 @@ pub struct MoveOrders {
 /// How a cluster compares with the server that it follows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct SourceComparison {
     /// The number of the newest request for a comparison that this one answers.
     pub number: u64,
@@ -78,7 +76,6 @@ impl SourceComparison {
 
 /// The old server was seen to take writes after the promotion. This stays until a person removes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct LateWrites {
     /// The cluster that the record is about.
     pub cluster_id: String,

@@ -4,7 +4,6 @@ use super::{Site, SiteClaim, SiteReport, SiteSource};
 
 /// Whether a site's term lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum SiteStanding {
     /// A node has seen so since all of them last started, and none knows better.
     Confirmed,

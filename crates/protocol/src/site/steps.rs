@@ -8,7 +8,6 @@ use crate::{ClusterState, Epoch, Position};
 
 /// What has to happen next.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
 pub enum SiteStep {
     /// Add this claim after the newest one.
     Claim(SiteClaim),

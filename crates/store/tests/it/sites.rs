@@ -13,7 +13,7 @@ async fn claim(store: &Store, last: u64, term: u64, holder: &str) -> Option<Stor
         "term": term, "holder": holder, "cluster": holder, "is_forced": false, "after": 0, "epoch": last
     });
     let claim = serde_json::from_value(claim).unwrap();
-    Some(store.add_site_claim_after(last, claim, SiteAccess::default()).await.unwrap().unwrap())
+    Some(store.add_site_claim(last, claim, SiteAccess::default()).await.unwrap().unwrap())
 }
 
 #[tokio::test]

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 /// Why a volume can't be mounted or unmounted.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum MountError {
     /// The mount point does not exist.
     #[error("can't mount the volume at {}: there is no such directory; make it first", at.display())]

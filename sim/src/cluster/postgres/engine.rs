@@ -1,45 +1,36 @@
 //! The engine of the simulated PostgreSQL.
 
-use std::collections::BTreeSet;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_engine_core::{
-    AdoptionResult, CopyId, CopyState, Credentials, DatabaseSettings, Engine, EngineError, EpochHistory,
-    FollowOutcome, Inspection, PendingRestart, ProcessState, Progress, ReplicationStopped, Role, Sealed,
-    Upstream, Versions,
+    AdoptionResult, BackupSource, Connections, CopyId, CopyState, DataOrigin, Engine, EngineError,
+    EpochHistory, Fencing, FetchedBackup, FollowOutcome, Inspection, Observation, OffsetUnit, OptionalParts,
+    PeerConnector, PeerRequest, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions,
+    Replication, ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Versions, WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, Moment, NodeName, SyncSetting};
+use trine_protocol::{
+    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
+};
 
 use super::inspection::inspect_database;
+use crate::cluster::engine::SimulatedEngine;
 use crate::cluster::entry::EntryKind;
-use crate::cluster::handle::{DatabaseHandle, POLL_INTERVAL};
+use crate::cluster::handle::POLL_INTERVAL;
 use crate::cluster::plan::InjectedBug;
 use crate::cluster::receiver::Receiver;
-use crate::cluster::world::{MS, Shared, World};
+use crate::cluster::world::{MS, World};
 
 /// The engine of one node's database.
-#[derive(Clone)]
-pub(in crate::cluster) struct SimEngine {
-    handle: DatabaseHandle,
-}
-
-impl fmt::Debug for SimEngine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SimEngine({:?})", self.handle)
-    }
-}
+pub(in crate::cluster) type SimEngine = SimulatedEngine<false>;
 
 impl SimEngine {
-    pub(in crate::cluster) fn new(world: Shared, i: usize) -> Self {
-        Self { handle: DatabaseHandle { world, i } }
-    }
-
     /// Checks that the log or the data can be copied from `upstream` now, and returns the index of that node.
     fn check_source(
         &self,
@@ -80,33 +71,22 @@ impl SimEngine {
 
 #[async_trait]
 impl Engine for SimEngine {
-    fn kind(&self) -> &'static str {
-        "simulated"
+    fn set_peers(&self, _: Arc<dyn PeerConnector>) {}
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        Some(Arc::new(self.handle.clone()))
     }
 
-    fn has_atomic_rewind(&self) -> bool {
-        self.handle.with(|w, _| w.atomic_rewind)
+    fn replica(&self, _: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        None
     }
 
-    fn major_upgrade(&self) -> Option<std::sync::Arc<dyn trine_engine_core::MajorUpgrade>> {
-        Some(std::sync::Arc::new(self.handle.clone()))
-    }
-
-    fn enable_backups(&self) -> Option<std::sync::Arc<dyn trine_engine_core::BackupSource>> {
-        Some(std::sync::Arc::new(self.handle.clone()))
-    }
-
-    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
-        self.handle.append_log(log).await
-    }
-
-    async fn rebuild_from_backup(
-        &self,
-        backup: trine_engine_core::FetchedBackup,
-        _: ReplicationStopped,
-        _: &watch::Sender<Progress>,
-    ) -> Result<(), EngineError> {
-        self.handle.restore(backup).await
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts {
+            major_upgrade: Some(Arc::new(self.handle.clone())),
+            parameters: Some(self),
+            ..OptionalParts::default()
+        }
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
@@ -114,24 +94,100 @@ impl Engine for SimEngine {
         Ok(self.handle.with(|w, i| w.process(i)))
     }
 
+    async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
+    }
+}
+
+#[async_trait]
+impl Observation for SimEngine {
+    fn kind(&self) -> &'static str {
+        "simulated"
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        self.handle.with(|w, _| w.atomic_rewind)
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.handle.process()
+    }
+
     async fn inspect(&self) -> Inspection {
         self.handle.inspect(inspect_database).await
     }
 
+    fn request_progress(&self) {}
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        self.handle.delay(0, 3).await;
+        self.handle.require_role(Role::Primary, "tell its history")?;
+        Ok(self.handle.with(|w, i| w.history_of(i)))
+    }
+
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        None
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        None
+    }
+
+    async fn versions(&self) -> Versions {
+        self.handle.versions()
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
+        self.handle.delay(1, 5).await;
+        loop {
+            let reached = self.handle.with(|w, i| {
+                let other = w.index(&other.node)?;
+                let linked = w.is_linked(i, other) && w.is_linked(other, i) && w.log_opens(i, other);
+                linked.then(|| w.machine(other).db.is_running())
+            });
+            match reached {
+                Some(true) => return Ok(()),
+                Some(false) => return Err(io::ErrorKind::ConnectionRefused.into()),
+                // The network is cut, so there is no answer.
+                None => sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for SimEngine {
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        let run_id = self.handle.require_role(Role::Primary, "pass a barrier")?;
+        let place = self.handle.with(|w, i| w.append(i, EntryKind::Barrier(epoch.0)));
+        let passed = |w: &mut World, i: usize| (w.machine(i).db.released >= place).then_some(());
+        self.handle
+            .wait(run_id, passed)
+            .await
+            .map_err(|e| EngineError::BarrierFailed { epoch, why: e.to_string() })
+    }
+}
+
+#[async_trait]
+impl Replication for SimEngine {
     async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         Ok(self.handle.identity().await)
     }
 
     async fn bootstrap(&self) -> Result<CopyId, EngineError> {
         Ok(self.handle.bootstrap().await)
-    }
-
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
-    }
-
-    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
-        Ok(self.handle.reconfigure(settings).await)
     }
 
     async fn start(&self) -> Result<(), EngineError> {
@@ -171,6 +227,10 @@ impl Engine for SimEngine {
         Ok(Sealed::at(position))
     }
 
+    async fn seal_before_replay(&self) -> Result<Option<Position>, EngineError> {
+        Ok(None)
+    }
+
     async fn promote(&self, epoch: Epoch, _: &BTreeSet<NodeName>, _: Sealed) -> Result<(), EngineError> {
         let failed = |why: &str| EngineError::PromoteFailed { epoch, why: why.to_owned() };
         self.handle.disk_delay(5, 60).await;
@@ -199,14 +259,35 @@ impl Engine for SimEngine {
         })
     }
 
-    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
+    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
+        let run_id = self.handle.with(|w, i| {
+            let db = &mut w.machine(i).db;
+            if !db.is_running() {
+                return Err(EngineError::NotRunning);
+            }
+            if db.settings.last() != Some(setting) {
+                db.settings.push(setting.clone());
+            }
+            Ok(db.run_id)
+        })?;
+        if self.handle.with(|w, i| w.machine(i).db.settings.len() == 1) {
+            return Ok(());
+        }
+        self.handle.delay(0, 15).await;
+        let taken = |w: &mut World, i: usize| (!w.machine(i).db.faults.hung).then_some(());
+        self.handle.wait(run_id, taken).await?;
+        self.handle.with(|w, i| {
+            let db = &mut w.machine(i).db;
+            if db.run_id != run_id || db.settings.last() != Some(setting) {
+                return Err(EngineError::NotConfirmed(format!("{setting:?}")));
+            }
+            db.settings = vec![setting.clone()];
+            Ok(())
+        })
     }
 
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.handle.delay(0, 3).await;
-        self.handle.require_role(Role::Primary, "tell its history")?;
-        Ok(self.handle.with(|w, i| w.history_of(i)))
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
     async fn follow(
@@ -295,6 +376,31 @@ impl Engine for SimEngine {
         })
     }
 
+    async fn fetch_log(
+        &self,
+        _: trine_store::Store,
+        _: &EpochHistory,
+        _: &watch::Sender<Progress>,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    async fn append_log(&self, log: trine_store::LogReader) -> Result<u64, EngineError> {
+        self.handle.append_log(log).await
+    }
+
+    async fn check_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
     async fn rebuild_from(
         &self,
         upstream: &Upstream,
@@ -339,55 +445,38 @@ impl Engine for SimEngine {
         })
     }
 
-    async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
-        let run_id = self.handle.with(|w, i| {
-            let db = &mut w.machine(i).db;
-            if !db.is_running() {
-                return Err(EngineError::NotRunning);
-            }
-            if db.settings.last() != Some(setting) {
-                db.settings.push(setting.clone());
-            }
-            Ok(db.run_id)
-        })?;
-        if self.handle.with(|w, i| w.machine(i).db.settings.len() == 1) {
-            return Ok(());
-        }
-        self.handle.delay(0, 15).await;
-        let taken = |w: &mut World, i: usize| (!w.machine(i).db.faults.hung).then_some(());
-        self.handle.wait(run_id, taken).await?;
-        self.handle.with(|w, i| {
-            let db = &mut w.machine(i).db;
-            if db.run_id != run_id || db.settings.last() != Some(setting) {
-                return Err(EngineError::NotConfirmed(format!("{setting:?}")));
-            }
-            db.settings = vec![setting.clone()];
-            Ok(())
-        })
-    }
-
-    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        let run_id = self.handle.require_role(Role::Primary, "pass a barrier")?;
-        let place = self.handle.with(|w, i| w.append(i, EntryKind::Barrier(epoch.0)));
-        let passed = |w: &mut World, i: usize| (w.machine(i).db.released >= place).then_some(());
-        self.handle
-            .wait(run_id, passed)
-            .await
-            .map_err(|e| EngineError::BarrierFailed { epoch, why: e.to_string() })
-    }
-
-    async fn verify(
+    async fn rebuild_from_backup(
         &self,
-        _: Option<u64>,
-        progress: &watch::Sender<trine_engine_core::Verification>,
+        backup: FetchedBackup,
+        _: ReplicationStopped,
+        _: &watch::Sender<Progress>,
     ) -> Result<(), EngineError> {
-        self.handle.verify(progress).await
+        self.handle.restore(backup).await
+    }
+}
+
+#[async_trait]
+impl Fencing for SimEngine {
+    fn kill(&self) {
+        self.handle.kill();
+    }
+
+    fn extend_deadline(&self, deadline: Moment) {
+        self.handle.extend_deadline(deadline);
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {
         self.handle.with(World::note_switchover);
         self.handle.disk_delay(1, 50).await;
         Ok(())
+    }
+
+    fn is_stop_slow(&self) -> bool {
+        false
+    }
+
+    async fn stalled(&self, limit: std::time::Duration) {
+        tokio::time::sleep(limit).await;
     }
 
     async fn stop(&self) -> Result<(), EngineError> {
@@ -420,29 +509,19 @@ impl Engine for SimEngine {
         Ok(())
     }
 
-    async fn versions(&self) -> Versions {
-        self.handle.versions()
+    async fn hand_over(&self) -> Result<(), EngineError> {
+        self.stop().await
     }
 
-    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
-        self.handle.set_credentials(credentials);
-        None
+    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.barrier(epoch).await
     }
+}
 
-    async fn set_app_password(&self, _: bool) -> Result<(), EngineError> {
-        self.handle.set_app_password()
-    }
-
-    fn kill(&self) {
-        self.handle.kill();
-    }
-
-    fn extend_deadline(&self, deadline: Moment) {
-        self.handle.extend_deadline(deadline);
-    }
-
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.handle.process()
+#[async_trait]
+impl Connections for SimEngine {
+    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
+        self.handle.connect().await
     }
 
     async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
@@ -453,24 +532,29 @@ impl Engine for SimEngine {
         self.handle.read_offset(role, of).await
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
-        self.handle.connect().await
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        None
     }
 
-    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
-        self.handle.delay(1, 5).await;
-        loop {
-            let reached = self.handle.with(|w, i| {
-                let other = w.index(&other.node)?;
-                let linked = w.is_linked(i, other) && w.is_linked(other, i) && w.log_opens(i, other);
-                linked.then(|| w.machine(other).db.is_running())
-            });
-            match reached {
-                Some(true) => return Ok(()),
-                Some(false) => return Err(io::ErrorKind::ConnectionRefused.into()),
-                // The network is cut, so there is no answer.
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        tracing::warn!(
+            %from,
+            ?request,
+            kind = self.kind(),
+            "this engine accepts no streams from other nodes"
+        );
+        drop(stream);
+    }
+
+    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
+    }
+
+    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
+        Ok(())
     }
 }

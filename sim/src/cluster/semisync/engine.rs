@@ -1,43 +1,35 @@
 //! The engine of the simulated MariaDB and MySQL.
 
-use std::collections::BTreeSet;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_engine_core::{
-    AdoptionResult, CopyId, Credentials, DatabaseSettings, Engine, EngineError, EpochHistory, FollowOutcome,
-    Inspection, PendingRestart, ProcessState, Progress, ReplicationStopped, Role, Sealed, Upstream, Versions,
+    AdoptionResult, BackupSource, Connections, CopyId, DataOrigin, Engine, EngineError, EpochHistory,
+    Fencing, FetchedBackup, FollowOutcome, Inspection, Observation, OffsetUnit, OptionalParts, PeerConnector,
+    PeerRequest, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication,
+    ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Versions, WriterProbe,
 };
 use trine_platform::BoxStream;
-use trine_protocol::{Epoch, Moment, NodeName, Position, SyncSetting};
+use trine_protocol::{
+    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
+};
 
-use super::super::handle::{DatabaseHandle, POLL_INTERVAL};
+use super::super::handle::POLL_INTERVAL;
 use super::super::plan::InjectedBug;
 use super::super::semisync_state::{Barrier, Stage};
-use super::super::world::{MS, Shared, World};
+use super::super::world::{MS, World};
 use super::inspection::inspect_database;
 use super::{copy, log_end};
+use crate::cluster::engine::SimulatedEngine;
 
 /// The engine of one node's database.
-#[derive(Clone)]
-pub(in crate::cluster) struct SemiSyncEngine {
-    pub(super) handle: DatabaseHandle,
-}
-
-impl fmt::Debug for SemiSyncEngine {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SemiSyncEngine({:?})", self.handle)
-    }
-}
+pub(in crate::cluster) type SemiSyncEngine = SimulatedEngine<true>;
 
 impl SemiSyncEngine {
-    pub(in crate::cluster) fn new(world: Shared, i: usize) -> Self {
-        Self { handle: DatabaseHandle { world, i } }
-    }
-
     /// Waits until everything that was received is applied, and returns the number of the last transaction.
     /// The standby must not be receiving.
     pub(super) async fn apply_all(&self, run_id: u64) -> Result<u64, EngineError> {
@@ -108,8 +100,18 @@ impl SemiSyncEngine {
 
 #[async_trait]
 impl Engine for SemiSyncEngine {
-    fn kind(&self) -> &'static str {
-        "simulated"
+    fn set_peers(&self, _: Arc<dyn PeerConnector>) {}
+
+    fn enable_backups(&self) -> Option<Arc<dyn BackupSource>> {
+        None
+    }
+
+    fn replica(&self, _: ReplicaOptions) -> Option<Arc<dyn ReplicaDatabase>> {
+        None
+    }
+
+    fn optional_parts(self: Arc<Self>) -> OptionalParts {
+        OptionalParts { parameters: Some(self), ..OptionalParts::default() }
     }
 
     async fn attach(&self) -> Result<ProcessState, EngineError> {
@@ -128,24 +130,122 @@ impl Engine for SemiSyncEngine {
         }))
     }
 
+    async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
+        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
+    }
+}
+
+#[async_trait]
+impl Observation for SemiSyncEngine {
+    fn kind(&self) -> &'static str {
+        "simulated"
+    }
+
+    fn offset_unit(&self) -> OffsetUnit {
+        OffsetUnit::Bytes
+    }
+
+    fn has_atomic_rewind(&self) -> bool {
+        false
+    }
+
+    fn process(&self) -> watch::Receiver<ProcessState> {
+        self.handle.process()
+    }
+
     async fn inspect(&self) -> Inspection {
         self.handle.inspect(inspect_database).await
     }
 
+    fn request_progress(&self) {}
+
+    async fn history(&self) -> Result<EpochHistory, EngineError> {
+        self.handle.delay(0, 3).await;
+        self.handle.require_role(Role::Primary, "tell its history")?;
+        Ok(self.handle.with(|w, i| {
+            let (product, length) = (w.product, w.own_length(i));
+            let db = &w.machine(i).db;
+            log_end::primary_history(
+                product,
+                db.log.get(..length).unwrap_or_default(),
+                db.base,
+                db.id,
+                db.epoch,
+            )
+        }))
+    }
+
+    fn damage(&self) -> Option<String> {
+        None
+    }
+
+    fn replay_fault(&self) -> Option<ReplayFault> {
+        self.handle.with(World::replay_fault)
+    }
+
+    fn exit_reason(&self) -> Option<String> {
+        None
+    }
+
+    fn exit_signal(&self) -> Option<i32> {
+        None
+    }
+
+    async fn versions(&self) -> Versions {
+        self.handle.versions()
+    }
+
+    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
+        self.handle.delay(1, 5).await;
+        // The other agent answers, whatever the state of its database.
+        while !self.handle.with(|w, i| w.index(&other.node).is_some_and(|k| w.can_open_stream(k, i))) {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl SyncBarrier for SemiSyncEngine {
+    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
+        let failed = |why: String| EngineError::BarrierFailed { epoch, why };
+        let run_id = self.handle.require_role(Role::Primary, "pass a barrier")?;
+        let begun = self.handle.with(|w, i| {
+            let at = w.now + w.between(1, 5) * MS;
+            let db = &mut w.machine(i).db;
+            let changes = db.semi.changes;
+            let joins = db.semi.barrier.is_some_and(|b| {
+                let under_way = matches!(b.stage, Stage::Requested(_) | Stage::Written(_));
+                (b.epoch, b.changes) == (epoch.0, changes) && under_way
+            });
+            if !joins {
+                db.semi.barrier = Some(Barrier { epoch: epoch.0, changes, stage: Stage::Requested(at) });
+            }
+            (db.epoch == epoch.0).then_some(changes)
+        });
+        let Some(changes) = begun else {
+            return Err(failed("it is the primary of another epoch".to_owned()));
+        };
+        let over = |w: &mut World, i: usize| match w.machine(i).db.semi.barrier {
+            Some(b) if b.changes == changes => match b.stage {
+                Stage::Passed => Some(Ok(())),
+                Stage::Cancelled => Some(Err(EngineError::BarrierCancelled(epoch))),
+                Stage::Requested(_) | Stage::Written(_) => None,
+            },
+            _ => Some(Err(failed("another has taken its place".to_owned()))),
+        };
+        self.handle.wait(run_id, over).await.map_err(|e| failed(e.to_string()))?
+    }
+}
+
+#[async_trait]
+impl Replication for SemiSyncEngine {
     async fn identity(&self) -> Result<Option<CopyId>, EngineError> {
         Ok(self.handle.identity().await)
     }
 
     async fn bootstrap(&self) -> Result<CopyId, EngineError> {
         Ok(self.handle.bootstrap().await)
-    }
-
-    async fn adopt(&self, from: &Path) -> Result<AdoptionResult, EngineError> {
-        Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
-    }
-
-    async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {
-        Ok(self.handle.reconfigure(settings).await)
     }
 
     async fn start(&self) -> Result<(), EngineError> {
@@ -233,53 +333,6 @@ impl Engine for SemiSyncEngine {
         self.apply_sync(run_id, &sync).await
     }
 
-    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
-    }
-
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.handle.delay(0, 3).await;
-        self.handle.require_role(Role::Primary, "tell its history")?;
-        Ok(self.handle.with(|w, i| {
-            let (product, length) = (w.product, w.own_length(i));
-            let db = &w.machine(i).db;
-            log_end::primary_history(
-                product,
-                db.log.get(..length).unwrap_or_default(),
-                db.base,
-                db.id,
-                db.epoch,
-            )
-        }))
-    }
-
-    async fn follow(
-        &self,
-        upstream: &Upstream,
-        history: &EpochHistory,
-    ) -> Result<FollowOutcome, EngineError> {
-        self.follow_primary(upstream, history).await
-    }
-
-    async fn rejoin(
-        &self,
-        _: &Upstream,
-        _: &EpochHistory,
-        _: &watch::Sender<Progress>,
-    ) -> Result<(), EngineError> {
-        Err(EngineError::NeedsRebuild("what it has committed can't be taken back".to_owned()))
-    }
-
-    async fn rebuild_from(
-        &self,
-        upstream: &Upstream,
-        _: ReplicationStopped,
-        identity: Option<CopyId>,
-        progress: &watch::Sender<Progress>,
-    ) -> Result<(), EngineError> {
-        copy::rebuild_from(&self.handle, upstream, identity, progress).await
-    }
-
     async fn set_sync(&self, setting: &SyncSetting) -> Result<(), EngineError> {
         if let SyncSetting::Any { acks, .. } = setting
             && *acks != 1
@@ -308,52 +361,94 @@ impl Engine for SemiSyncEngine {
         if same { Ok(()) } else { self.apply_sync(run_id, setting).await }
     }
 
-    async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        let failed = |why: String| EngineError::BarrierFailed { epoch, why };
-        let run_id = self.handle.require_role(Role::Primary, "pass a barrier")?;
-        let begun = self.handle.with(|w, i| {
-            let at = w.now + w.between(1, 5) * MS;
-            let db = &mut w.machine(i).db;
-            let changes = db.semi.changes;
-            let joins = db.semi.barrier.is_some_and(|b| {
-                let under_way = matches!(b.stage, Stage::Requested(_) | Stage::Written(_));
-                (b.epoch, b.changes) == (epoch.0, changes) && under_way
-            });
-            if !joins {
-                db.semi.barrier = Some(Barrier { epoch: epoch.0, changes, stage: Stage::Requested(at) });
-            }
-            (db.epoch == epoch.0).then_some(changes)
-        });
-        let Some(changes) = begun else {
-            return Err(failed("it is the primary of another epoch".to_owned()));
-        };
-        let over = |w: &mut World, i: usize| match w.machine(i).db.semi.barrier {
-            Some(b) if b.changes == changes => match b.stage {
-                Stage::Passed => Some(Ok(())),
-                Stage::Cancelled => Some(Err(EngineError::BarrierCancelled(epoch))),
-                Stage::Requested(_) | Stage::Written(_) => None,
-            },
-            _ => Some(Err(failed("another has taken its place".to_owned()))),
-        };
-        self.handle.wait(run_id, over).await.map_err(|e| failed(e.to_string()))?
+    async fn refuse_writes(&self) -> Result<(), EngineError> {
+        Ok(())
     }
 
-    async fn verify(
+    async fn follow(
         &self,
-        _: Option<u64>,
-        progress: &watch::Sender<trine_engine_core::Verification>,
-    ) -> Result<(), EngineError> {
-        self.handle.verify(progress).await
+        upstream: &Upstream,
+        history: &EpochHistory,
+    ) -> Result<FollowOutcome, EngineError> {
+        self.follow_primary(upstream, history).await
     }
 
-    fn replay_fault(&self) -> Option<trine_engine_core::ReplayFault> {
-        self.handle.with(World::replay_fault)
+    async fn rejoin(
+        &self,
+        _: &Upstream,
+        _: &EpochHistory,
+        _: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        Err(EngineError::NeedsRebuild("what it has committed can't be taken back".to_owned()))
+    }
+
+    async fn fetch_log(
+        &self,
+        _: trine_store::Store,
+        _: &EpochHistory,
+        _: &watch::Sender<Progress>,
+    ) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    async fn append_log(&self, _: trine_store::LogReader) -> Result<u64, EngineError> {
+        Err(EngineError::Unsupported { operation: "follow the store of", kind: self.kind() })
+    }
+
+    async fn check_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn discard_new_copy(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    async fn make_room(&self) -> Result<bool, EngineError> {
+        Ok(false)
+    }
+
+    async fn rebuild_from(
+        &self,
+        upstream: &Upstream,
+        _: ReplicationStopped,
+        identity: Option<CopyId>,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        copy::rebuild_from(&self.handle, upstream, identity, progress).await
+    }
+
+    async fn rebuild_from_backup(
+        &self,
+        _: FetchedBackup,
+        _: ReplicationStopped,
+        _: &watch::Sender<Progress>,
+    ) -> Result<(), EngineError> {
+        Err(EngineError::Unsupported { operation: "restore a node of", kind: self.kind() })
+    }
+}
+
+#[async_trait]
+impl Fencing for SemiSyncEngine {
+    fn kill(&self) {
+        self.handle.kill();
+    }
+
+    fn extend_deadline(&self, deadline: Moment) {
+        self.handle.extend_deadline(deadline);
     }
 
     async fn prepare_stop(&self) -> Result<(), EngineError> {
         self.handle.with(World::note_switchover);
         self.handle.disk_delay(1, 50).await;
         Ok(())
+    }
+
+    fn is_stop_slow(&self) -> bool {
+        false
+    }
+
+    async fn stalled(&self, limit: std::time::Duration) {
+        tokio::time::sleep(limit).await;
     }
 
     async fn stop(&self) -> Result<(), EngineError> {
@@ -364,29 +459,15 @@ impl Engine for SemiSyncEngine {
         self.stop_for_hand_over().await
     }
 
-    async fn versions(&self) -> Versions {
-        self.handle.versions()
+    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
+        self.barrier(epoch).await
     }
+}
 
-    fn set_credentials(&self, credentials: &Credentials) -> Option<PendingRestart> {
-        self.handle.set_credentials(credentials);
-        None
-    }
-
-    async fn set_app_password(&self, _: bool) -> Result<(), EngineError> {
-        self.handle.set_app_password()
-    }
-
-    fn kill(&self) {
-        self.handle.kill();
-    }
-
-    fn extend_deadline(&self, deadline: Moment) {
-        self.handle.extend_deadline(deadline);
-    }
-
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.handle.process()
+#[async_trait]
+impl Connections for SemiSyncEngine {
+    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
+        self.handle.connect().await
     }
 
     async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
@@ -401,16 +482,29 @@ impl Engine for SemiSyncEngine {
         self.handle.read_offset(role, of).await
     }
 
-    async fn connect(&self) -> io::Result<BoxStream> {
-        self.handle.connect().await
+    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
+        None
     }
 
-    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
-        self.handle.delay(1, 5).await;
-        // The other agent answers, whatever the state of its database.
-        while !self.handle.with(|w, i| w.index(&other.node).is_some_and(|k| w.can_open_stream(k, i))) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
+        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
+    }
+
+    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
+        tracing::warn!(
+            %from,
+            ?request,
+            kind = self.kind(),
+            "this engine accepts no streams from other nodes"
+        );
+        drop(stream);
+    }
+
+    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
+        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
+    }
+
+    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
         Ok(())
     }
 }

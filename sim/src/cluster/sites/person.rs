@@ -93,7 +93,7 @@ impl Person {
             let first = usize::try_from(world.between(0, 2))?;
             (first..first + 3).map(|i| i % 3).find(|i| world.machine(*i).agent_up).ok_or("no agent runs")?
         };
-        let url = format!("https://{}:{}", address(node), trine_agent::Ports::default().api);
+        let url = format!("https://{}:{}", address(node), trine_config::Ports::default().api);
         let client = Client::new(&[url], Some(TOKEN.to_owned()), Some(&self.ca))?
             .with_network(Arc::new(SimNetwork::default()));
         let mut request = SiteRequest::from(match command {

@@ -42,7 +42,7 @@ pub(crate) async fn run_availability_monitor(
     network: Arc<dyn Network>,
     threads: RelayThreads,
 ) {
-    let Some(probe) = node.engine.writer_probe() else { return std::future::pending().await };
+    let Some(probe) = node.connections.writer_probe() else { return std::future::pending().await };
     loop {
         let prober = Prober::new(node.clone(), network.clone(), probe.clone());
         let counted = count_minutes(node.clone());

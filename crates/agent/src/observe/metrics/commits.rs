@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use trine_engine_core::Diagnostics;
 use trine_metrics::{Histogram, Instrument, Reading};
 use trine_protocol::SlowPart;
 
 use super::MEASURE_TIMEOUT;
-use crate::node::{Measuring, Node};
+use crate::node::Node;
 
 /// The pause between two measurements. The rule for slow nodes needs several in 10 s.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 /// Measures commits again and again while this node is the primary and clients can write.
-pub(super) async fn measure_commits(node: &Node, engine: &Measuring) {
+pub(super) async fn measure_commits(node: &Node, engine: &dyn Diagnostics) {
     let mut writes = RecentAverage::new(node.task_metrics.disk_probes.clone());
     let mut last_position = None;
     loop {

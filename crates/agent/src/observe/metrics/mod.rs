@@ -20,12 +20,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use trine_api::Status;
-use trine_engine_core::Measurements;
+use trine_engine_core::{Diagnostics, Measurements};
 use trine_metrics::HostReader;
 use trine_platform::{Blocking, RelayThreads};
 use trine_protocol::Moment;
 
-use crate::node::{Measuring, Node};
+use crate::node::Node;
 
 /// The time between two updates.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ type StatusFn = fn(&Node) -> Status;
 /// the updates begin again.
 pub(crate) async fn run_metrics(
     node: Arc<Node>,
-    engine: Measuring,
+    engine: Arc<dyn Diagnostics>,
     threads: RelayThreads,
     host: Option<HostReader>,
     status: StatusFn,
@@ -84,7 +84,12 @@ impl ReadTime {
     }
 }
 
-async fn update_all(node: Arc<Node>, engine: Measuring, host: Option<HostReader>, status: StatusFn) {
+async fn update_all(
+    node: Arc<Node>,
+    engine: Arc<dyn Diagnostics>,
+    host: Option<HostReader>,
+    status: StatusFn,
+) {
     let collected = Collected {
         database: watch::Sender::default(),
         database_at: ReadTime::now(&node),
@@ -93,8 +98,8 @@ async fn update_all(node: Arc<Node>, engine: Measuring, host: Option<HostReader>
     tokio::join!(
         update(&node, &collected, status),
         changes::count_changes(&node),
-        measure_database(&node, &engine, &collected),
-        commits::measure_commits(&node, &engine),
+        measure_database(&node, &*engine, &collected),
+        commits::measure_commits(&node, &*engine),
         read_host(&node, &collected, host),
     );
 }
@@ -116,7 +121,7 @@ async fn update(node: &Arc<Node>, collected: &Collected, status: StatusFn) {
 
 /// Measures the database again and again. If the database does not answer, its last figures stay, and their
 /// age shows it.
-async fn measure_database(node: &Arc<Node>, engine: &Measuring, collected: &Collected) {
+async fn measure_database(node: &Arc<Node>, engine: &dyn Diagnostics, collected: &Collected) {
     loop {
         let at_ms = node.clock.wall_ms();
         if let Ok(Some(measured)) = timeout(MEASURE_TIMEOUT, engine.measure()).await {

@@ -78,8 +78,8 @@ async fn a_trouble_is_shown_once_it_is_an_alarm() {
 async fn only_the_primary_shows_how_long_commits_take() {
     let t = TestNode::new("n1").await;
     let node = t.node.clone();
-    let engine = t.measuring();
-    tokio::spawn(async move { commits::measure_commits(&node, &engine).await });
+    let engine = t.engine.clone();
+    tokio::spawn(async move { commits::measure_commits(&node, &*engine).await });
     let series = || -> Vec<String> {
         let text = t.node.metrics.encode(ExpositionFormat::Prometheus);
         text.lines().filter(|line| line.starts_with("trine_commit_seconds{")).map(str::to_owned).collect()
@@ -103,7 +103,7 @@ async fn the_updates_begin_again_after_a_panic() {
         crate::operator::status(node)
     }
     let t = TestNode::new("n1").await;
-    tokio::spawn(run_metrics(t.node.clone(), t.measuring(), RelayThreads::inline(), None, status));
+    tokio::spawn(run_metrics(t.node.clone(), t.engine.clone(), RelayThreads::inline(), None, status));
     let text = || t.node.metrics.encode(ExpositionFormat::Prometheus);
     wait_until(|| text().contains("\ntrine_writable{cluster=\"test\",node=\"n1\"} 0.0\n")).await;
     t.consensus.begin_epoch(5);

@@ -23,7 +23,8 @@ use crate::node::Node;
 /// Also answers without a majority, with what this node knows.
 pub(super) async fn show(node: &Node) -> Result<SpecificationView, ApiError> {
     let (state, config) = (read_state(node).await.or_else(|_| joined_state(node))?, node.config());
-    let own = own_settings(&config, node.host.blocking(), &node.engine, &node.operations.rollout);
+    let own =
+        own_settings(&config, node.host.blocking(), node.parameters.as_deref(), &node.operations.rollout);
     let reports =
         nodes::ask_all(&node.peers, node.me(), &others(node, &state), nodes::REPORT, &(), own).await;
     let wanted = Wanted::of(&config, &state, wanted_members(node, &state));
@@ -99,7 +100,7 @@ pub(super) async fn change(
 
 /// What all values of a specification would mean for this node.
 pub(crate) async fn judge_values(node: &Node, values: Values) -> SettingsVerdict {
-    let mut verdict = nodes::try_values(&node.config(), &node.engine, values).await;
+    let mut verdict = nodes::try_values(&node.config(), node.parameters.as_deref(), values).await;
     if !verdict.restarts_for.is_empty() {
         let series = tokio::time::timeout(nodes::JUDGE.1 / 4, crate::upgrade::installed_series(node));
         verdict.new_series = series.await.ok().flatten();

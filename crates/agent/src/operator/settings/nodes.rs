@@ -10,13 +10,12 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::timeout;
 use trine_config::{Config, MACHINE_PERCENT, PARAMETERS, Setting};
-use trine_engine_core::{DatabaseSettings, EngineError};
+use trine_engine_core::{DatabaseSettings, EngineError, Parameters};
 use trine_platform::Blocking;
 use trine_protocol::{NodeName, PendingRestart, RolloutReport, Values};
 use trine_transport::Peers;
 
 use super::wanted::with_values;
-use crate::node::Observation;
 
 pub(super) const PERCENT: Setting<u64> = Setting::number(MACHINE_PERCENT);
 
@@ -70,7 +69,11 @@ pub(super) async fn ask_all<T: DeserializeOwned + Send>(
 }
 
 /// Tries all values of a specification, and changes nothing.
-pub(super) async fn try_values(config: &Config, engine: &Observation, values: Values) -> SettingsVerdict {
+pub(super) async fn try_values(
+    config: &Config,
+    engine: Option<&dyn Parameters>,
+    values: Values,
+) -> SettingsVerdict {
     let mut verdict = SettingsVerdict::default();
     let new = match with_values(config, values).and_then(|new| check_dns_port(config, &new).map(|()| new)) {
         Ok(new) => new,
@@ -89,6 +92,7 @@ pub(super) async fn try_values(config: &Config, engine: &Observation, values: Va
             [MACHINE_PERCENT, "engine.statistics"].into_iter().filter(|key| old.get(*key) != new.get(*key));
         verdict.restarts_for.extend(changed.map(str::to_owned));
     }
+    let Some(engine) = engine else { return verdict };
     let (parameters, hba) = (new.engine.parameters, new.engine.hba);
     let altered = tokio::time::timeout(Duration::from_secs(1), engine.altered_settings()).await;
     for (name, value) in altered.ok().and_then(Result::ok).unwrap_or_default() {
@@ -118,13 +122,16 @@ fn check_dns_port(old: &Config, new: &Config) -> Result<(), String> {
 pub(crate) async fn own_settings(
     config: &Config,
     blocking: Blocking,
-    engine: &Observation,
+    engine: Option<&dyn Parameters>,
     rollout: &watch::Sender<RolloutReport>,
 ) -> NodeSettings {
     let (path, then) = (config.file.clone(), config.file_values());
     let now = blocking.run(move || Config::load(&path).ok()).await;
     let now = now.as_ref().unwrap_or(config).file_values();
-    let altered = timeout(REPORT.1 / 2, engine.altered_settings()).await.ok().and_then(Result::ok);
+    let altered = match engine {
+        Some(engine) => timeout(REPORT.1 / 2, engine.altered_settings()).await.ok().and_then(Result::ok),
+        None => None,
+    };
     let edited = now.keys().chain(then.keys()).filter(|key| now.get(*key) != then.get(*key));
     let as_key = |(name, value): (String, String)| (format!("{PARAMETERS}{name}"), format!("{value:?}"));
     NodeSettings {

@@ -14,7 +14,7 @@ async fn standby() -> TestNode {
     t.consensus.begin_epoch(EPOCH.0);
     t.consensus.elect("n1", POSITION);
     t.consensus.open();
-    tokio::spawn(run_reconciler(t.node.clone(), t.replication()));
+    tokio::spawn(run_reconciler(t.node.clone(), t.engine.clone()));
     t
 }
 

@@ -15,8 +15,8 @@ use crate::backup::volume;
 use crate::clone_files::CloneFiles;
 use crate::create::create_folder;
 use crate::failure::{CliResult, Failure, error_chain};
-use crate::local::{self, LocalCluster};
-use crate::print;
+use crate::local::LocalCluster;
+use crate::{local, print};
 
 /// `trine clone` and its subcommand.
 pub(crate) async fn clone(args: &CloneArgs) -> CliResult {

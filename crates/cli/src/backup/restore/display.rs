@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 use indicatif::ProgressBar;
 use serde_json::{Map, Value, json};
 use trine_agent::CatalogView;
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_restore::{ReadEstimate, RestoreEvent, RestoreJob, describe_replay, replay_time};
 use trine_store::{FetchEvent, Manifest, RestorePlan, RestoreTarget};
 

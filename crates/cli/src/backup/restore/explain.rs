@@ -1,6 +1,6 @@
 //! Gives the errors of a restore their exit codes and hints.
 
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::Position;
 use trine_restore::RestoreError;
 use trine_store::{BackupFetchError, Catalog, RestoreTarget, StoreError};

@@ -12,8 +12,8 @@ use super::{check_engine, display, event, observer, reach, replace};
 use crate::args::RestoreArgs;
 use crate::backup::open::{describe, open_url};
 use crate::failure::{CliResult, Failure};
-use crate::local::{self, LocalCluster};
-use crate::print;
+use crate::local::LocalCluster;
+use crate::{local, print};
 
 /// The hint for a failure after the nodes were stopped.
 const UNCHANGED_HINT: &str = "the old data is unchanged, and can be started again";

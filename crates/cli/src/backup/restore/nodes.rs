@@ -9,9 +9,9 @@ use trine_solo::SoloFolder;
 
 use crate::args::RestoreArgs;
 use crate::failure::{CliResult, Failure};
-use crate::local::{self, LocalCluster};
+use crate::local::LocalCluster;
 use crate::place::Place;
-use crate::print;
+use crate::{local, print};
 
 /// The nodes that the arguments name, and their local cluster. `None`: the command is about one node.
 pub(super) fn load(args: &RestoreArgs) -> CliResult<(Nodes, Option<LocalCluster>)> {

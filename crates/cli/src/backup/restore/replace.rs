@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use trine_config::Config;
-use trine_engine::OffsetUnit;
+use trine_engine_core::OffsetUnit;
 use trine_protocol::SiteClaim;
 use trine_restore::RestoreJob;
 use trine_store::{RestoreTarget, Store};

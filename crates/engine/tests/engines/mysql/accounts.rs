@@ -1,6 +1,7 @@
 //! The accounts of the cluster keep working, whatever a superuser does to them.
 
-use trine_engine::{Engine, SyncSetting};
+use trine_engine_core::SyncSetting;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 use super::node::{APP_PASSWORD, Cluster, Node, PASSWORD, wait_until};

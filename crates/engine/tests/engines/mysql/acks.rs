@@ -4,7 +4,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
-use trine_engine::{Engine, ProcessState, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{ProcessState, SyncSetting};
 use trine_protocol::NodeName;
 
 use super::node::{APP_PASSWORD, Cluster, Node, wait_until};

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use tokio::time::timeout;
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 
 use super::node::{APP_PASSWORD, Cluster, Node, PASSWORD, wait_until};
 use super::on_both;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 use trine_platform::{BootClock, Clock};
 
 use super::node::{Cluster, PASSWORD};

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_engine::{Engine, Verification};
+use trine_engine_core::Verification;
+use trine_engine_core::engine::*;
 
 use super::node::{APP_PASSWORD, Cluster, Node, wait_until};
 use super::on_both;
@@ -89,7 +90,7 @@ async fn equal_copies_are_found_equal_whatever_is_in_them(cluster: Cluster) {
         assert_eq!((before - compare(&primary).await.done).to_string(), size, "{index}");
     }
     assert_eq!(seen.compared.len(), 3);
-    assert!(!primary.engine.is_verification_due().await);
+    assert!(!primary.engine.is_verification_due(Duration::MAX).await);
 }
 
 async fn what_was_written_past_the_log_is_found_and_named(cluster: Cluster) {
@@ -113,7 +114,7 @@ async fn what_was_written_past_the_log_is_found_and_named(cluster: Cluster) {
     root.run("create database restored").await;
     root.run("create table restored.t (a int primary key)").await;
     root.run("create user somebody@'%' identified by 'Another-1'").await;
-    assert!(primary.engine.is_verification_due().await, "a table that no standby has");
+    assert!(primary.engine.is_verification_due(Duration::MAX).await, "a table that no standby has");
     // One standby also has another definition of a table.
     let mut there = two.unlogged_session().await;
     there.run("delete from app.equal").await;

@@ -4,8 +4,9 @@ use std::fs;
 use std::os::unix::fs::{DirBuilderExt, chown};
 use std::time::Duration;
 
-use trine_engine::mysql::Dialect;
-use trine_engine::{Engine, EngineError, FollowOutcome, ProcessState, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{EngineError, FollowOutcome, ProcessState, SyncSetting};
+use trine_engine_mysql::Dialect;
 
 use super::node::{Cluster, wait_until};
 use super::on_both;

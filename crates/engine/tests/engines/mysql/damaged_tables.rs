@@ -4,8 +4,9 @@ use std::fs;
 use std::ops::Range;
 
 use tokio::sync::watch;
-use trine_engine::mysql::Dialect;
-use trine_engine::{Engine, ProcessState, Verification};
+use trine_engine_core::engine::*;
+use trine_engine_core::{ProcessState, Verification};
+use trine_engine_mysql::Dialect;
 
 use super::contents::{compare, found};
 use super::node::{Cluster, Node, wait_until};

@@ -1,6 +1,6 @@
 //! The cluster's own database, which an administrator drops or changes.
 
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 
 use super::node::{Cluster, Node, wait_until};
 use super::on_both;

@@ -1,6 +1,7 @@
 //! Events, triggers and functions of users work before and after a failover.
 
-use trine_engine::{Engine, SyncSetting};
+use trine_engine_core::SyncSetting;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 use super::node::{APP_PASSWORD, Cluster, wait_until};
@@ -11,7 +12,7 @@ on_both!(events_triggers_and_functions_work_on_the_primary);
 /// MySQL 8.4 no longer lets a server ignore the character set of the handshake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mariadb_takes_no_name_for_sql_if_it_forces_its_character_set() {
-    let cluster = Cluster::new(trine_engine::mysql::Dialect::MariaDb);
+    let cluster = Cluster::new(trine_engine_mysql::Dialect::MariaDb);
     let mut config = cluster.config("n1");
     config.parameters.insert("character_set_server".into(), "gbk".into());
     config.parameters.insert("character_set_client_handshake".into(), "OFF".into());

@@ -1,6 +1,6 @@
 //! A primary's binary log that somebody resets.
 
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 use super::node::Cluster;

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{sleep, timeout};
-use trine_engine::{ConnectionCounts, Engine, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{ConnectionCounts, SyncSetting};
 
 use super::node::{APP_PASSWORD, Cluster, wait_until};
 use super::on_both;

@@ -31,7 +31,7 @@ macro_rules! on_both {
     (@test $name:ident, $body:path, $dialect:ident) => {
         #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
         async fn $name() {
-            $body($crate::mysql::node::Cluster::new(trine_engine::mysql::Dialect::$dialect)).await;
+            $body($crate::mysql::node::Cluster::new(trine_engine_mysql::Dialect::$dialect)).await;
         }
     };
 }

@@ -10,12 +10,13 @@ use async_trait::async_trait;
 use mysql_async::prelude::Queryable;
 use mysql_async::{Conn, OptsBuilder, Row};
 use tokio::sync::watch;
-use trine_engine::guard::GuardCommand;
-use trine_engine::mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
-use trine_engine::{
-    CopyId, Engine, FollowOutcome, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped,
-    Role, SyncSetting, Upstream,
+use trine_engine_core::engine::*;
+use trine_engine_core::guard::GuardCommand;
+use trine_engine_core::{
+    CopyId, FollowOutcome, PeerConnector, PeerRequest, ProcessState, Progress, ReplicationStopped, Role,
+    SyncSetting, Upstream,
 };
+use trine_engine_mysql::{Dialect, MysqlConfig, MysqlEngine, server_id};
 use trine_platform::{BootClock, BoxStream, Clock};
 use trine_protocol::{Epoch, Moment, NodeName};
 
@@ -176,7 +177,7 @@ impl Node {
         Upstream { node: self.config.me.clone(), address: "127.0.0.1:1".parse().unwrap() }
     }
 
-    pub(crate) async fn copy(&self, primary: &Self) -> Result<(), trine_engine::EngineError> {
+    pub(crate) async fn copy(&self, primary: &Self) -> Result<(), trine_engine_core::EngineError> {
         let progress = watch::channel(Progress::default()).0;
         self.engine
             .rebuild_from(&primary.upstream(), ReplicationStopped::of(&self.engine).await, None, &progress)

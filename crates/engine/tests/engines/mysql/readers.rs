@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::timeout;
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 use super::node::{APP_PASSWORD, Cluster, wait_until};
@@ -53,7 +53,7 @@ async fn readers_of_a_table_that_changes_give_way(cluster: Cluster) {
     }
     assert_eq!(standby.engine.inspect().await.alarm, None);
     // The engine's own sessions still work.
-    standby.engine.set_sync(&trine_engine::SyncSetting::Alone).await.unwrap();
+    standby.engine.set_sync(&trine_engine_core::SyncSetting::Alone).await.unwrap();
     standby.engine.promote(Epoch(3), &[].into(), sealed).await.unwrap();
     standby.pass_barrier(3).await;
     assert_eq!(standby.root().await.value("select j from app.t").await, "2");

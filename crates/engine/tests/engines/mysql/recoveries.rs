@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use trine_engine::{Engine, EngineError, FollowOutcome};
+use trine_engine_core::engine::*;
+use trine_engine_core::{EngineError, FollowOutcome};
 
 use super::node::{Cluster, Node, wait_until};
 use super::on_both;

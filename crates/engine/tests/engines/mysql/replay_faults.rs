@@ -1,6 +1,7 @@
 //! A standby whose applier stops.
 
-use trine_engine::{Engine, FollowOutcome};
+use trine_engine_core::FollowOutcome;
+use trine_engine_core::engine::*;
 
 use super::node::{Cluster, wait_until};
 use super::on_both;

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use trine_engine::mysql::{MysqlConfig, MysqlEngine};
-use trine_engine::{Engine, EngineError};
+use trine_engine_core::EngineError;
+use trine_engine_core::engine::*;
+use trine_engine_mysql::{MysqlConfig, MysqlEngine};
 use trine_platform::BootClock;
 
 use super::node::Cluster;

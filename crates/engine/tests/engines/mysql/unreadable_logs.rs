@@ -2,8 +2,9 @@
 
 use std::fs;
 
-use trine_engine::mysql::Dialect;
-use trine_engine::{Engine, EngineError};
+use trine_engine_core::EngineError;
+use trine_engine_core::engine::*;
+use trine_engine_mysql::Dialect;
 
 use super::node::Cluster;
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::common::{Background, Cluster, Node, bin_dir, wait_until};
 use tokio::time::timeout;
-use trine_engine::{Engine, ProcessState};
+use trine_engine_core::ProcessState;
+use trine_engine_core::engine::*;
 
 /// The arguments of `runuser` for a statement that this user of the machine runs.
 fn arguments(node: &Node, user: &str, statement: &str) -> Vec<String> {

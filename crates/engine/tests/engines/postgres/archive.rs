@@ -3,8 +3,9 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
+use trine_engine_core::engine::*;
+
 use super::common::{Cluster, any, bin_dir, list, run, wait_until};
-use trine_engine::Engine;
 
 const INSERT: &str = "insert into t select generate_series(1, 1000)";
 

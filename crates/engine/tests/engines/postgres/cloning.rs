@@ -3,7 +3,8 @@
 use std::os::unix::fs::PermissionsExt;
 
 use super::common::{Cluster, Node, list, progress, run, timed, wait_until};
-use trine_engine::{CopyId, CopyState, Engine, EngineError, ReplicationStopped};
+use trine_engine_core::engine::*;
+use trine_engine_core::{CopyId, CopyState, DataOrigin, EngineError, ReplicationStopped};
 
 async fn clone(node: &Node, primary: &Node) -> Result<(), EngineError> {
     node.engine
@@ -73,7 +74,7 @@ async fn a_clone_that_breaks_off_leaves_the_old_copy() {
         .unwrap();
 
     // The agent cancels the copy in the middle.
-    let (sender, mut receiver) = tokio::sync::watch::channel(trine_engine::Progress::default());
+    let (sender, mut receiver) = tokio::sync::watch::channel(trine_engine_core::Progress::default());
     {
         let (engine, upstream) = (n2.engine.clone(), n1.upstream());
         let stopped_replication = ReplicationStopped::of(&*engine).await;
@@ -153,7 +154,7 @@ async fn an_existing_directory_is_adopted() {
     let directory = foreign_data_directory(&cluster);
     let path = std::path::Path::new(&directory);
     let node = cluster.node("n1");
-    let refusal = async || match node.engine.adopt(path).await {
+    let refusal = async || match node.engine.adopt(path, DataOrigin::Restore).await {
         Err(EngineError::AdoptRefused { why, .. }) => why,
         other => panic!("{other:?}"),
     };
@@ -171,7 +172,7 @@ async fn an_existing_directory_is_adopted() {
     assert!(refusal().await.contains("adopt the primary"));
     std::fs::remove_file(path.join("standby.signal")).unwrap();
 
-    let adopted = timed("adopt", node.engine.adopt(path)).await.unwrap();
+    let adopted = timed("adopt", node.engine.adopt(path, DataOrigin::Restore)).await.unwrap();
     assert_eq!(adopted.timeline, 1);
     assert!(adopted.notes.iter().any(|n| n.contains("max_connections = 40")), "{:?}", adopted.notes);
     assert!(!path.exists());

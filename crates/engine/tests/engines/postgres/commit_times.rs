@@ -4,7 +4,7 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 use super::common::{Cluster, Node, any, processes_titled, signal, wait_until};

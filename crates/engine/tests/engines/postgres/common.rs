@@ -11,11 +11,12 @@ use std::time::Duration;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::watch;
-use trine_engine::guard::GuardCommand;
-use trine_engine::postgres::{PostgresConfig, PostgresEngine};
-use trine_engine::{
-    Engine, FollowOutcome, Inspection, ProcessState, Progress, ReplicationStopped, SyncSetting, Upstream,
+use trine_engine_core::engine::*;
+use trine_engine_core::guard::GuardCommand;
+use trine_engine_core::{
+    FollowOutcome, Inspection, ProcessState, Progress, ReplicationStopped, SyncSetting, Upstream,
 };
+use trine_engine_postgres::{PostgresConfig, PostgresEngine};
 use trine_platform::{BootClock, Clock};
 use trine_protocol::{Epoch, NodeName};
 

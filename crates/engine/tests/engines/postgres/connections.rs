@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::common::Cluster;
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 use trine_platform::{BootClock, Clock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

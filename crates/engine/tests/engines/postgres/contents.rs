@@ -5,10 +5,12 @@ use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
-use trine_engine::postgres::PostgresEngine;
-use trine_engine::{Engine, PeerConnector, PeerRequest, ReplicationStopped, Verification};
+use trine_engine_core::engine::*;
+use trine_engine_core::{PeerConnector, PeerRequest, ReplicationStopped, Verification};
+use trine_engine_postgres::PostgresEngine;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
@@ -111,18 +113,18 @@ async fn an_error_of_a_client_only_says_where_to_look() {
     let path = table_on(&n1).await;
     n2.clone_of(&n1).await;
     join(&n1, &[&n2]).await;
-    assert!(!n1.engine.is_verification_due().await);
+    assert!(!n1.engine.is_verification_due(Duration::MAX).await);
     let others = "base/5/99999 base/5/01259 pg_tblspc/1/x/5/1259";
     let forged = format!("could not open file \"{}\" {others}", path.display());
     for raise in ["raise sqlstate 'XX002'".to_owned(), format!("raise '{forged}'")] {
         n2.sql_as("app", &n2.config.app_password, &format!("do $$ begin {raise}; end $$")).await.unwrap_err();
         wait_until("a comparison is due", || async {
             n2.inspect().await;
-            n1.engine.is_verification_due().await
+            n1.engine.is_verification_due(Duration::MAX).await
         })
         .await;
         assert_equal(&n1, 2).await;
-        assert!(!n1.engine.is_verification_due().await && n2.engine.damage().is_none());
+        assert!(!n1.engine.is_verification_due(Duration::MAX).await && n2.engine.damage().is_none());
     }
     fs::remove_file(n2.dir.join("data").join(path)).unwrap();
     n2.sql("select count(*) from t").await.unwrap_err();
@@ -142,7 +144,7 @@ async fn a_wrong_checksum_marks_the_source_of_a_clone() {
     // PostgreSQL's statistics leave out a file's only failure in a base backup. Its error tells the agent.
     wait_until("a comparison is due", || async {
         n1.inspect().await;
-        n1.engine.is_verification_due().await
+        n1.engine.is_verification_due(Duration::MAX).await
     })
     .await;
     compare(&n1.engine, Verification::default()).await;

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 use tokio_postgres::{Client, NoTls};
-use trine_engine::{Engine, Remedy, Verification};
+use trine_engine_core::engine::*;
+use trine_engine_core::{Remedy, Verification};
 
 use crate::postgres::common::{Cluster, Node, any, progress, run, timed, wait_until};
 use crate::postgres::contents::{assert_equal, compare, join};
@@ -266,7 +267,7 @@ async fn a_load_is_no_difference(bin: &str, has_checksums: bool) {
     // The primary crashes with changes that the others lack, and is rewound. One standby crashes, too.
     n3.engine.kill();
     n3.wait_until_stopped().await;
-    n1.engine.set_sync(&trine_engine::SyncSetting::Alone).await.unwrap();
+    n1.engine.set_sync(&trine_engine_core::SyncSetting::Alone).await.unwrap();
     n2.promote_in(3).await;
     n1.engine.kill();
     n1.wait_until_stopped().await;

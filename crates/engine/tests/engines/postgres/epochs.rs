@@ -1,7 +1,8 @@
 //! Tests bootstrap, start and promotion. The timeline of a primary has the number of its epoch.
 
 use super::common::{Cluster, any, members, timed, wait_until};
-use trine_engine::{CopyState, Engine, EngineError, FollowOutcome, ProcessState, Role, Sealed, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{CopyState, EngineError, FollowOutcome, ProcessState, Role, Sealed, SyncSetting};
 use trine_protocol::{Epoch, Position};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,8 @@
 
 use std::fs;
 
-use trine_engine::{Engine, EngineError, ReplicationStopped};
+use trine_engine_core::engine::*;
+use trine_engine_core::{EngineError, ReplicationStopped};
 
 use super::common::{Cluster, progress, run};
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::common::{Cluster, Node, hangs, processes_titled, signal, timed, wait_until};
 use rustix::process::Signal;
-use trine_engine::{Engine, ProcessState, Role};
+use trine_engine_core::engine::*;
+use trine_engine_core::{ProcessState, Role};
 use trine_platform::{BootClock, Clock};
 use trine_protocol::Epoch;
 

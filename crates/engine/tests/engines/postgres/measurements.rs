@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use super::common::{Cluster, wait_until};
 use crate::wait::measure;
-use trine_engine::{ConnectionCounts, Engine};
+use trine_engine_core::ConnectionCounts;
+use trine_engine_core::engine::*;
 use trine_platform::{BootClock, Clock};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

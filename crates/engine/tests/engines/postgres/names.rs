@@ -7,7 +7,7 @@ use std::path::Path;
 
 use tokio_postgres::Client;
 use tokio_postgres::error::SqlState;
-use trine_engine::Engine;
+use trine_engine_core::engine::*;
 
 use crate::postgres::common::{Cluster, Node, bin_dir, wait_until};
 

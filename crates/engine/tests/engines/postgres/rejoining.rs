@@ -7,7 +7,8 @@ use super::common::{
     Cluster, Node, any, hangs, list, members, processes_titled, progress, signal, timed, wait_until,
 };
 use rustix::process::Signal;
-use trine_engine::{CopyState, Engine, EngineError, FollowOutcome, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{CopyState, EngineError, FollowOutcome, SyncSetting};
 use trine_protocol::Epoch;
 
 async fn rejoin(node: &Node, primary: &Node) -> Result<(), EngineError> {

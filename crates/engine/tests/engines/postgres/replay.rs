@@ -1,7 +1,8 @@
 //! A standby that receives the log and does not apply it.
 
+use trine_engine_core::engine::*;
+
 use super::common::{Cluster, wait_until};
-use trine_engine::Engine;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_replay_is_an_alarm_until_it_goes_on() {

@@ -2,7 +2,8 @@
 //! them.
 
 use super::common::{Cluster, Node, members, wait_until};
-use trine_engine::{Engine, Sealed};
+use trine_engine_core::Sealed;
+use trine_engine_core::engine::*;
 use trine_protocol::{Epoch, Position};
 
 const ATTRIBUTES: &str = "select concat(rolsuper, rolcreaterole, rolcreatedb, rolreplication) from pg_roles \

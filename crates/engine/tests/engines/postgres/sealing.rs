@@ -5,7 +5,8 @@ use std::time::Duration;
 use super::common::{Cluster, any, hangs, list, processes_titled, signal, timed, wait_until};
 use crate::logs::assert_warned;
 use rustix::process::Signal;
-use trine_engine::{Engine, SyncSetting};
+use trine_engine_core::SyncSetting;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,8 +4,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use super::common::{Cluster, Node};
-use trine_engine::postgres::{PostgresConfig, PostgresEngine};
-use trine_engine::{Engine, EngineError};
+use trine_engine_core::EngineError;
+use trine_engine_core::engine::*;
+use trine_engine_postgres::{PostgresConfig, PostgresEngine};
 use trine_platform::BootClock;
 
 fn refusal(config: PostgresConfig) -> String {

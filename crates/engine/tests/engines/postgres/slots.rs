@@ -3,7 +3,8 @@
 
 use super::common::{Cluster, members, processes_titled, signal, wait_until};
 use rustix::process::Signal;
-use trine_engine::{Engine, FollowOutcome};
+use trine_engine_core::FollowOutcome;
+use trine_engine_core::engine::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_former_primary_keeps_the_log_for_nobody() {

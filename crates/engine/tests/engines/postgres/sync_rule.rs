@@ -2,7 +2,8 @@
 
 use super::common::{Cluster, any, hangs, processes_titled, signal, timed, wait_until};
 use rustix::process::Signal;
-use trine_engine::{Engine, EngineError, SyncSetting};
+use trine_engine_core::engine::*;
+use trine_engine_core::{EngineError, SyncSetting};
 use trine_protocol::Epoch;
 
 const WAITING: &str = "select count(*) from pg_stat_activity where wait_event = 'SyncRep'";

@@ -3,9 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::common::{Cluster, Node, list, members, progress, run, wait_until};
-use trine_engine::{
-    CopyId, Engine, EngineError, EpochHistory, FollowOutcome, ReplicationStopped, SyncSetting,
-};
+use trine_engine_core::engine::*;
+use trine_engine_core::{CopyId, EngineError, EpochHistory, FollowOutcome, ReplicationStopped, SyncSetting};
 use trine_protocol::Epoch;
 
 /// Makes a folder in which the database can create a tablespace.

@@ -1,7 +1,8 @@
 //! A program that receives the log under a standby's name does not count as the standby.
 
 use super::common::{Background, Cluster, Node, any, bin_dir, hangs, wait_until};
-use trine_engine::{Engine, SyncSetting};
+use trine_engine_core::SyncSetting;
+use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
 /// Starts a program that receives the whole log, as a backup tool does.

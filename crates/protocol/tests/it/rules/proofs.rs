@@ -117,8 +117,8 @@ fn a_crashed_primary_waits_for_the_seals_of_proved_standbys_that_get_on() {
     seen.get_mut(&name(3)).unwrap().seal.as_mut().unwrap().position = None;
     let elected_at = |state: &ClusterState, applying: &[usize]| {
         let mut controller = Controller::default();
-        let mut service = ServiceReport::default();
-        service.received = Some((state.epoch, position(11)));
+        let service =
+            ServiceReport { received: Some((state.epoch, position(11))), ..ServiceReport::default() };
         controller.set_services([(name(3), service)].into());
         controller.set_applying(names(applying));
         (0..600).map(|i| i * 100).find_map(|ms| match step(&mut controller, state, &seen, at(ms)).pop()? {

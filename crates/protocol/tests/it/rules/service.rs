@@ -24,8 +24,7 @@ impl Scene {
         reports
             .iter_mut()
             .for_each(|(own, r)| r.reaches = state.members.keys().filter(|n| *n != own).cloned().collect());
-        let mut service = ServiceReport::default();
-        service.shows_progress = true;
+        let service = ServiceReport { shows_progress: true, ..ServiceReport::default() };
         let services = state.members.keys().map(|n| (n.clone(), service.clone())).collect();
         Self { state, controller: Controller::default(), reports, services, ms: 0 }
     }

@@ -56,8 +56,10 @@ impl Sites {
         let mut send = |claim: Option<SiteClaim>| self.sent.extend(claim.map(|claim| (number, claim)));
         match (action, site.stage) {
             (0, _) => {
-                let mut report = SiteReport::default();
-                report.reached = Some((site.term, site.end.unwrap_or_default()));
+                let report = SiteReport {
+                    reached: Some((site.term, site.end.unwrap_or_default())),
+                    ..SiteReport::default()
+                };
                 match site.step(state, Some(&seen), &[&report, &report]) {
                     Some(SiteStep::Claim(claim)) => send(Some(claim)),
                     Some(SiteStep::Record(new)) => record(state, &new),
@@ -186,8 +188,8 @@ fn a_move_leads_only_with_the_differences_that_a_person_has_accepted() {
         let mut site =
             Site::following("1".to_owned(), SiteSource::Binlog, None).promote(None, false).unwrap();
         site.orders.accepted = accepted.map(str::to_owned);
-        let mut report = SiteReport::default();
-        report.reached = Some((site.term, Position::default()));
+        let mut report =
+            SiteReport { reached: Some((site.term, Position::default())), ..SiteReport::default() };
         let found = report.comparison.insert(Default::default());
         (found.is_complete, found.difference_count, found.digest) = (is_complete, count, "these".to_owned());
         let Some(SiteStep::Record(next)) = site.step(&state, None, &[&report]) else { panic!("no step") };

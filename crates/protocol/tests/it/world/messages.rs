@@ -39,7 +39,7 @@ impl World {
             return;
         }
         if agent.lease.as_ref().is_none_or(|l| l.epoch() != epoch) {
-            agent.lease = Some(Lease::new(epoch, majority, Duration::from_millis(LEASE_MS)));
+            agent.lease = Some(Lease::new(epoch, majority));
         }
         if agent.voter.renew(epoch, now, Duration::from_millis(LEASE_MS)) == Grant::Granted {
             self.granted(i, i, epoch, now);
@@ -54,7 +54,7 @@ impl World {
         let node = &mut self.nodes[i];
         let Some(agent) = &mut node.agent else { return };
         let Some(lease) = agent.lease.as_mut().filter(|l| l.epoch() == epoch) else { return };
-        lease.granted(&name, sent);
+        lease.granted(&name, sent, Duration::from_millis(LEASE_MS));
         if let (Some(until), Db::Primary(db)) = (lease.until(), &mut node.db)
             && db.epoch == epoch
         {
