@@ -26,7 +26,7 @@ use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
 use crate::{
     Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, ErrorCode, EventView,
-    Events, Findings, FinishedDrill, FullStatus, Month, NotificationTest, ReplicaInstructions, ReplicaReport,
+    Events, Findings, FinishedDrill, Month, NotificationTest, ReplicaInstructions, ReplicaReport,
     ReplicaToken, Request, Status, Uris,
 };
 
@@ -106,16 +106,8 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn status(&self) -> Result<Status, ClientError> {
-        Ok(self.full_status().await?.status)
-    }
-
-    /// Like [`status`](Self::status), with the newer keys.
-    ///
-    /// # Errors
-    /// [`ClientError`].
-    pub async fn full_status(&self) -> Result<FullStatus, ClientError> {
         // A node whose disk hangs still knows the leader, but stays in its epoch.
-        let is_current = |FullStatus { status, .. }: &FullStatus| {
+        let is_current = |status: &Status| {
             status.leader.is_some() && status.nodes.iter().all(|node| node.data_epoch <= Some(status.epoch))
         };
         self.get_any("/v1/status", QUICK_RESPONSE_TIMEOUT, is_current).await

@@ -6,12 +6,12 @@ use trine_protocol::{Actor, Applications, DrillRows, DrillRowsRequest};
 use crate::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates,
-    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
-    GrantRequest, Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
-    NodeHealth, NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request,
-    RestorePreview, RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves,
-    SettingsPlan, SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
-    SwitchoverRequest, TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
+    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, GrantRequest,
+    Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NodeHealth,
+    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
+    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
+    SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
+    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -28,14 +28,6 @@ pub trait Control: NodeHealth {
     /// # Errors
     /// [`ApiError`] while the agent has no status yet.
     async fn status(&self) -> Result<Status, ApiError>;
-
-    /// Like [`status`](Self::status), with the newer keys. The API answers with this.
-    ///
-    /// # Errors
-    /// [`ApiError`] while the agent has no status yet.
-    async fn full_status(&self) -> Result<FullStatus, ApiError> {
-        Ok(self.status().await?.into())
-    }
 
     /// Returns at most `limit` events, oldest first: those with a number greater than `after` and a time of
     /// at least `since_ms` (in milliseconds since the Unix epoch). Reads old events from disk.

@@ -67,8 +67,8 @@ pub use json::specification::{
     SpecificationView,
 };
 pub use json::status::{
-    Endpoints, FullStatus, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState,
-    RequestStatus, Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,
+    Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
+    Sessions, SessionsFrom, Status, SyncStatus, VerificationStatus,
 };
 pub use json::store::{BackupRequest, BackupStatus, StoreStatus};
 pub use json::switchover::{

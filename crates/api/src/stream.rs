@@ -70,7 +70,7 @@ impl Streams {
         {
             return Some(status.clone());
         }
-        let status = Bytes::from(part("status", None, &control.full_status().await.ok()?)?);
+        let status = Bytes::from(part("status", None, &control.status().await.ok()?)?);
         *latest = Some((Instant::now(), status.clone()));
         Some(status)
     }

@@ -46,7 +46,7 @@ pub(crate) use members::{
 };
 pub(crate) use observe::{
     AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EventsArgs,
-    NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs, VolumeCommand,
+    NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs,
 };
 pub(crate) use operate::{
     DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
@@ -224,9 +224,6 @@ pub(crate) enum CliCommand {
     /// Compare the content of all copies with each other
     #[command(long_about = VERIFY_HELP)]
     Verify(VerifyArgs),
-    /// The old name of `trine verify`
-    #[command(subcommand, hide = true)]
-    Volume(VolumeCommand),
     /// Print the script with which a shell completes trine's commands
     #[command(after_help = "For the present session of bash: source <(trine completions bash)")]
     Completions {

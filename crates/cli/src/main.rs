@@ -59,7 +59,7 @@ use std::process::ExitCode;
 
 use clap::Parser;
 
-use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand, VolumeCommand};
+use args::{Cli, CliCommand, LocalCommand, NodeCommand, NotifyCommand};
 use failure::{CliResult, Failure};
 
 fn main() -> ExitCode {
@@ -156,9 +156,7 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::FollowServer { config } => Ok(trine_move::work(&config, trine_agent::SOURCE_FILE).await?),
         CliCommand::Upgrade(args) => upgrade::upgrade(&args).await,
         CliCommand::Drill(args) => drill::drill(&args).await,
-        CliCommand::Verify(args) | CliCommand::Volume(VolumeCommand::Verify(args)) => {
-            verify::verify(&args).await
-        }
+        CliCommand::Verify(args) => verify::verify(&args).await,
         CliCommand::Backup(args) => backup::backup(&args).await,
         CliCommand::Restore(args) => backup::restore(&args).await,
         CliCommand::Clone(args) => backup::clone(&args).await,

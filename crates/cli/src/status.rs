@@ -43,11 +43,11 @@ pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
             _ = tokio::signal::ctrl_c() => Ok(()),
         };
     }
-    let full = client.full_status().await?;
+    let status = client.status().await?;
     if args.target.json {
-        print::json(&full);
+        print::json(&status);
     } else {
-        print::line(shown(&full));
+        print::line(shown(&status));
     }
     Ok(())
 }
@@ -58,10 +58,10 @@ async fn watch(client: &Client, json: bool) -> CliResult {
     let screen = in_place.then(Screen::new);
     let mut last = String::new();
     loop {
-        let now = client.full_status().await;
+        let now = client.status().await;
         let text = match &now {
-            Ok(full) if json => serde_json::to_string(full).unwrap_or_default(),
-            Ok(full) => shown(full),
+            Ok(status) if json => serde_json::to_string(status).unwrap_or_default(),
+            Ok(status) => shown(status),
             Err(e) => {
                 let text = error_text(e);
                 if json { serde_json::json!({ "error": text }).to_string() } else { text }
@@ -132,13 +132,13 @@ fn width() -> usize {
 }
 
 /// The status with the operations that it has no other line for.
-fn shown(full: &trine_api::FullStatus) -> String {
+fn shown(status: &Status) -> String {
     use trine_protocol::OperationKind::{MajorUpgrade, Rebuild, Rotation, Upgrade};
-    let mut all = lines(&full.status, Colors::stdout(), width());
-    if let Some(site) = &full.site {
-        crate::follow::add_to_status(&mut all, &full.status, site, width());
+    let mut all = lines(status, Colors::stdout(), width());
+    if let Some(site) = &status.site {
+        crate::follow::add_to_status(&mut all, status, site, width());
     }
-    let others = full
+    let others = status
         .operations
         .iter()
         .filter(|o| matches!((o.kind, &o.node), (Upgrade | MajorUpgrade | Rotation, None) | (Rebuild, _)));

@@ -143,7 +143,7 @@ impl Administrator {
 
     /// Succeeds when no operation is left, and the machines show the result of each.
     async fn confirm_operations(&self) -> Attempt {
-        if let Some(operation) = self.client.full_status().await?.operations.first() {
+        if let Some(operation) = self.client.status().await?.operations.first() {
             return Err(operation.to_string().into());
         }
         let any = |so: &dyn Fn(&Machine) -> bool| lock(&self.world).members().any(so);

@@ -7,20 +7,19 @@ use async_trait::async_trait;
 use trine_api::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates, Control,
-    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, FullStatus,
-    GrantRequest, Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals,
-    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
-    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
-    SettingsRequest, SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan,
-    SwitchoverRequest, TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
+    DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, GrantRequest,
+    Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NotificationTest,
+    Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery,
+    RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan, SettingsRequest,
+    SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
+    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 use trine_config::{EngineKind, MemberConfig};
 use trine_drill::ActingControl;
 use trine_metrics::ExpositionFormat;
 use trine_platform::HostPort;
 use trine_protocol::{
-    Actor, Applications, Change, DrillRows, DrillRowsRequest, Epoch, EventKind, Evidence,
-    OperationKind as Kind, OperationStage, OperatorRequest,
+    Actor, Applications, Change, DrillRows, DrillRowsRequest, Epoch, EventKind, Evidence, OperatorRequest,
 };
 
 use super::data_loss::Consent;
@@ -201,20 +200,6 @@ impl Control for NodeControl {
             true => request::force_switchover(&self.0, actor, request.to).await,
             false => self.request(Request::Switchover { to: request.to }, actor).await,
         }
-    }
-
-    async fn full_status(&self) -> Result<FullStatus, ApiError> {
-        let mut full = FullStatus::from(self.status().await?);
-        full.operations = self.0.state().operations();
-        full.site = super::site::status(&self.0, &full.status);
-        // The state does not say what the rollout does next, or waits for.
-        let step = full.status.rollout.as_ref().and_then(|rollout| rollout.step.as_ref());
-        for operation in full.operations.iter_mut().filter(|o| o.stage == OperationStage::Running) {
-            if let (Some(step), Kind::Settings | Kind::Members | Kind::Upgrade) = (step, operation.kind) {
-                operation.text = format!("{operation}: {step}");
-            }
-        }
-        Ok(full)
     }
 
     async fn rebuild(&self, request: RebuildRequest, actor: Actor) -> Result<Accepted, ApiError> {

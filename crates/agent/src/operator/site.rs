@@ -298,7 +298,7 @@ async fn promotion(
             return Err(ApiError::not_safe(why + &pause));
         }
     }
-    let shown = status(node, &super::status::status(node));
+    let shown = super::status::status(node).site;
     let time = |ms: u64| jiff::Timestamp::from_second((ms / 1000).cast_signed()).ok();
     let effect = match (&claim, shown) {
         (Some(claim), shown) if is_forced && open.is_some() => {

@@ -9,7 +9,8 @@ use trine_api::{
 use trine_config::{Config, MemberConfig, Ports};
 use trine_engine_core::OffsetUnit;
 use trine_protocol::{
-    AlarmKind, ClusterState, Durability, Event, NodeName, ServiceReport, SyncSetting, sync_setting,
+    AlarmKind, ClusterState, Durability, Event, NodeName, OperationKind as Kind, OperationStage,
+    ServiceReport, SyncSetting, sync_setting,
 };
 
 use crate::controller::{are_votes_settled, vote_problems};
@@ -97,7 +98,7 @@ pub(crate) fn status(node: &Node) -> Status {
             .any(|member| closed_paths(&cluster_view, &node.config().ports, member).is_some());
     let at_risk = at_risk || !votes.is_empty() || !are_votes_settled(node);
     let health = health(&state, &nodes, writable, at_risk);
-    Status {
+    let mut status = Status {
         cluster: config.cluster.clone(),
         cluster_id: config.cluster_id.clone(),
         engine: config.engine.kind.as_str().to_owned(),
@@ -135,7 +136,18 @@ pub(crate) fn status(node: &Node) -> Status {
         requests: state.request_log.iter().map(request_status).collect(),
         last_event: state.last_event,
         agent_version: env!("CARGO_PKG_VERSION").to_owned(),
+        operations: state.operations(),
+        site: None,
+    };
+    status.site = super::site::status(node, &status);
+    // The state does not say what the rollout does next, or waits for.
+    let step = status.rollout.as_ref().and_then(|rollout| rollout.step.as_ref());
+    for operation in status.operations.iter_mut().filter(|o| o.stage == OperationStage::Running) {
+        if let (Some(step), Kind::Settings | Kind::Members | Kind::Upgrade) = (step, operation.kind) {
+            operation.text = format!("{operation}: {step}");
+        }
     }
+    status
 }
 
 /// Says which nodes can't reach `member`, if its agent reports all the same.

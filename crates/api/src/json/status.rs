@@ -3,9 +3,6 @@
 //! Fields may be added, but never renamed or removed, because scripts read them. This holds for all JSON
 //! types of the API. Therefore none of them denies unknown fields, and a client reads an unknown state as
 //! [`NodeState::Unknown`].
-//!
-//! In Rust, a released struct can't grow. So a new key of an answer is a field of a `#[non_exhaustive]` type
-//! into which the released one is flattened, such as [`FullStatus`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -102,29 +99,12 @@ pub struct Status {
     /// The version of the agent that answered.
     #[serde(default)]
     pub agent_version: String,
-}
-
-/// The status of the whole cluster, as one node sees it.
-// Each new key of the status is a field here, with `#[serde(default)]`. For a key of each node, use a map by
-// the node's name. Generated clients keep the name of their class.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[schemars(rename = "Status")]
-pub struct FullStatus {
-    /// The keys of version 0.2.0.
-    #[serde(flatten)]
-    pub status: Status,
     /// The planned operations that have not ended. Those that keep others waiting come first.
     #[serde(default)]
     pub operations: Vec<trine_protocol::PlannedOperation>,
     /// The source that the cluster follows, or its part among several sites.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub site: Option<crate::SiteStatus>,
-}
-
-impl From<Status> for FullStatus {
-    fn from(status: Status) -> Self {
-        Self { status, operations: Vec::new(), site: None }
-    }
 }
 
 impl Status {

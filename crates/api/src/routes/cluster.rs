@@ -13,8 +13,8 @@ use crate::inputs::Params;
 use crate::permission::{Admin, Reader, Viewer, ViewerOrAdmin};
 use crate::server_state::ServerState;
 use crate::{
-    ApiError, AvailabilityReport, ClientAccess, DatabaseSettingsView, Events, Findings, FullStatus, Month,
-    RolloutStatus,
+    ApiError, AvailabilityReport, ClientAccess, DatabaseSettingsView, Events, Findings, Month, RolloutStatus,
+    Status,
 };
 
 /// How long a request with `wait=1` waits for an event. Then the answer is empty.
@@ -38,8 +38,8 @@ pub(super) struct EventsQuery {
     limit: Option<usize>,
 }
 
-pub(super) async fn status(_: Reader, State(s): State<Arc<ServerState>>) -> Reply<FullStatus> {
-    respond(s.control.full_status()).await
+pub(super) async fn status(_: Reader, State(s): State<Arc<ServerState>>) -> Reply<Status> {
+    respond(s.control.status()).await
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -141,13 +141,6 @@ pub(crate) struct DoctorArgs {
     pub(crate) target: ClusterArgs,
 }
 
-#[derive(Debug, Subcommand)]
-pub(crate) enum VolumeCommand {
-    /// Compare the content of all copies with each other
-    #[command(long_about = VERIFY_HELP)]
-    Verify(VerifyArgs),
-}
-
 pub(super) const VERIFY_HELP: &str = "\
 Compare the content of all copies with each other. Clients can write meanwhile.
 

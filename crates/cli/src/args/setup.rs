@@ -19,7 +19,7 @@ pub(crate) struct InitArgs {
     #[arg(long = "node", required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<NodeSpec>,
     /// The folder in which to create the nodes' folders
-    #[arg(long, alias = "dir", value_name = "DIR")]
+    #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     /// Where each node's folder will be on its machine [default: the same path as here]
     #[arg(long, value_name = "PATH")]

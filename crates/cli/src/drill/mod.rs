@@ -32,7 +32,8 @@ const LABEL: &str = "trine drill";
 pub(crate) async fn drill(args: &args::DrillArgs) -> CliResult {
     let connection = connect::to_cluster(&args.target)?;
     let client = connection.client.clone();
-    let trine_api::FullStatus { status: before, operations, .. } = client.full_status().await?;
+    let before = client.status().await?;
+    let operations = &before.operations;
     if let Some(other) = operations.iter().find(|other| other.stage < trine_protocol::OperationStage::Waiting)
     {
         return Err(

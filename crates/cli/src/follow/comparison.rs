@@ -21,8 +21,8 @@ pub(crate) async fn compared(
     seconds: u64,
 ) -> CliResult<Option<SourceComparison>> {
     let read = async || {
-        client.full_status().await.map(|full| {
-            full.site.filter(|site| site.stage == SiteStage::Following && !site.source.is_physical())
+        client.status().await.map(|status| {
+            status.site.filter(|site| site.stage == SiteStage::Following && !site.source.is_physical())
         })
     };
     let Some(first) = read().await? else { return Ok(None) };

@@ -6,9 +6,7 @@ mod source;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
-use trine_api::{
-    Client, ClientError, ErrorCode, FullStatus, SiteAction, SiteAnswer, SiteRequest, SiteStatus, Status,
-};
+use trine_api::{Client, ClientError, ErrorCode, SiteAction, SiteAnswer, SiteRequest, SiteStatus, Status};
 use trine_protocol::{SiteSource, SiteStage};
 
 pub(crate) use self::comparison::{compared, comparison_lines};
@@ -28,7 +26,7 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
     (request.accept_data_loss, request.ignore_store) = (args.accept_data_loss, args.ignore_store);
     let found = match args.accept_differences {
         true => compared(&client, false, options.timeout).await?,
-        false => client.full_status().await.ok().and_then(|full| full.site?.comparison),
+        false => client.status().await.ok().and_then(|status| status.site?.comparison),
     };
     found.iter().flat_map(comparison_lines).for_each(print::note);
     request.accept_differences =
@@ -50,14 +48,14 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
     }
     // The primary has yet to start the scheduled events, or to make the user of the printed URIs. It shows
     // progress only in what may take long after that.
-    let is_done = |full: &FullStatus| {
+    let is_done = |status: &Status| {
         let is_opening = |site: &SiteStatus| {
             matches!(site.source, SiteSource::Streaming | SiteSource::Binlog)
                 && (site.stage != SiteStage::Leading || site.progress.is_none())
         };
-        full.status.writable && !full.site.as_ref().is_some_and(is_opening)
+        status.writable && !status.site.as_ref().is_some_and(is_opening)
     };
-    let is_open = |full: &FullStatus| is_done(full) || args.accept_data_loss && is_survivor(&full.status);
+    let is_open = |status: &Status| is_done(status) || args.accept_data_loss && is_survivor(status);
     let (effect, was_done) = change(&client, request, options, is_open).await?;
     if !args.accept_data_loss || options.dry_run || !is_survivor(&client.status().await?) {
         return show(options, &effect, was_done, "the cluster takes writes");
@@ -77,7 +75,7 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
 
 pub(crate) async fn demote(args: &SiteArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
-    let is_done = |full: &FullStatus| stage(full) == Some(SiteStage::Following);
+    let is_done = |status: &Status| stage(status) == Some(SiteStage::Following);
     let done =
         "this site takes no writes, and the store has all of its log: run `trine promote` on the other";
     carry_out(&client, SiteAction::Demote.into(), args, is_done, done).await
@@ -91,27 +89,27 @@ pub(crate) async fn follow(args: &FollowArgs) -> CliResult {
             &client,
             SiteAction::Allow.into(),
             options,
-            |full| full.site.as_ref().is_some_and(|site| !site.has_departed),
+            |status| status.site.as_ref().is_some_and(|site| !site.has_departed),
             done,
         )
         .await
-    } else if args.copy_again || args.cancel && client.full_status().await?.site.is_none() {
+    } else if args.copy_again || args.cancel && client.status().await?.site.is_none() {
         let action = if args.cancel { SiteAction::Cancel } else { SiteAction::CopyAgain };
         let (effect, _) = change(&client, action.into(), options, |_| true).await?;
         show(options, &effect, false, &effect)
     } else if args.cancel {
-        let is_done = |full: &FullStatus| full.site.as_ref().is_none_or(|site| site.is_clean);
+        let is_done = |status: &Status| status.site.as_ref().is_none_or(|site| site.is_clean);
         carry_out(&client, SiteAction::Cancel.into(), options, is_done, "the nodes no longer use the source")
             .await
     } else {
-        let is_done = |full: &FullStatus| stage(full) == Some(SiteStage::Following);
+        let is_done = |status: &Status| stage(status) == Some(SiteStage::Following);
         let done = "this site follows. `trine events` says which copies it sets aside";
         carry_out(&client, SiteAction::Follow.into(), options, is_done, done).await
     }
 }
 
-fn stage(full: &FullStatus) -> Option<SiteStage> {
-    full.site.as_ref().map(|site| site.stage)
+fn stage(status: &Status) -> Option<SiteStage> {
+    status.site.as_ref().map(|site| site.stage)
 }
 
 /// Repeats a request while something is in its way.
@@ -141,7 +139,7 @@ async fn carry_out(
     client: &Client,
     request: SiteRequest,
     args: &SiteArgs,
-    is_done: impl Fn(&FullStatus) -> bool,
+    is_done: impl Fn(&Status) -> bool,
     done: &str,
 ) -> CliResult {
     let (effect, was_done) = change(client, request, args, is_done).await?;
@@ -153,16 +151,16 @@ async fn change(
     client: &Client,
     mut request: SiteRequest,
     args: &SiteArgs,
-    is_done: impl Fn(&FullStatus) -> bool,
+    is_done: impl Fn(&Status) -> bool,
 ) -> CliResult<(String, bool)> {
     request.dry_run = args.dry_run;
-    let was_done = client.full_status().await.is_ok_and(|full| is_done(&full));
+    let was_done = client.status().await.is_ok_and(|status| is_done(&status));
     let effect = ask(client, &request, args).await?.effect;
     let (began, mut failed_at) = (Instant::now(), None);
     loop {
         // The nodes' APIs may not answer for a moment.
-        let full = client.full_status().await.ok();
-        if args.dry_run || full.as_ref().is_some_and(&is_done) {
+        let status = client.status().await.ok();
+        if args.dry_run || status.as_ref().is_some_and(&is_done) {
             return Ok((effect, was_done));
         }
         let (before, hint) = match request.action {
@@ -170,7 +168,7 @@ async fn change(
             SiteAction::Demote => (Some(SiteStage::Leading), "this site leads again"),
             _ => (None, ""),
         };
-        match full.and_then(|full| full.site.filter(|site| Some(site.stage) == before)?.failure) {
+        match status.and_then(|status| status.site.filter(|site| Some(site.stage) == before)?.failure) {
             // A node that has not heard of this attempt yet still shows the failure of the last one.
             Some(why) if failed_at.get_or_insert_with(Instant::now).elapsed() > 10 * POLL_INTERVAL => {
                 return Err(Failure::not_safe(why).hint(hint));

@@ -342,16 +342,13 @@ fn options_of(program: &Path, command: &str) -> Result<Vec<(String, String)>> {
 }
 
 #[test]
-fn the_commands_and_options_of_the_releases_remain() -> Result<()> {
+fn the_commands_and_options_of_the_latest_release_remain() -> Result<()> {
     let new = trine_binary()?;
-    // The help does not list `trine volume`.
-    let known = [options_of(&new, "")?, options_of(&new, " volume")?].concat();
-    for name in [FIRST, SECOND, THIRD, FOURTH, LATEST] {
-        let mut options = options_of(&release(name)?, "")?;
-        ensure!(options.contains(&(" local up".to_owned(), "--dir".to_owned())), "{options:?}");
-        options.retain(|option| !known.contains(option));
-        ensure!(options.is_empty(), "only {name} has {options:?}");
-    }
+    let known = options_of(&new, "")?;
+    let mut options = options_of(&release(LATEST)?, "")?;
+    ensure!(options.contains(&(" local up".to_owned(), "--dir".to_owned())), "{options:?}");
+    options.retain(|option| !known.contains(option));
+    ensure!(options.is_empty(), "only {LATEST} has {options:?}");
     Ok(())
 }
 

@@ -47,12 +47,12 @@ fn damage_on_a_standby_is_repaired_while_clients_write() {
         let number = ballast(s)?;
         let clients = s.clients()?;
         let status = s.cluster.wait_healthy()?;
-        let said = s.cluster.trine_ok(&["volume", "verify"])?;
+        let said = s.cluster.trine_ok(&["verify"])?;
         ensure!(said.contains("3 copies of") && said.contains("are equal\n"), "{said}");
         let standbys = status.standbys();
         damage(s, &standbys[0], number, 4711)?;
         damage(s, &standbys[1], number, 3 * MIB)?;
-        let said = s.cluster.trine_ok(&["volume", "verify"])?;
+        let said = s.cluster.trine_ok(&["verify"])?;
         for (standby, from) in [(&standbys[0], 0), (&standbys[1], 3 * MIB)] {
             let line = format!(
                 "deep/ballast from byte {from} to {} differed on {standby}, and was repaired",
@@ -61,7 +61,7 @@ fn damage_on_a_standby_is_repaired_while_clients_write() {
             ensure!(said.contains(&line), "{line} is not said: {said}");
         }
         ensure!(said.contains("are equal again"), "{said}");
-        let said = s.cluster.trine_ok(&["volume", "verify", "--json"])?;
+        let said = s.cluster.trine_ok(&["verify", "--json"])?;
         let json: serde_json::Value = serde_json::from_str(&said)?;
         ensure!(json["differences"] == serde_json::json!([]) && json["copies"] == 3, "{said}");
         let events = s.cluster.trine_ok(&["events", "--json"])?;
@@ -83,12 +83,12 @@ fn damage_on_the_primary_makes_another_one_lead() {
         let clients = s.clients()?;
         let (primary, epoch) = s.primary()?;
         damage(s, &primary, number, 2 * MIB + 1)?;
-        let said = s.cluster.trine(&["volume", "verify"])?;
+        let said = s.cluster.trine(&["verify"])?;
         ensure!(said.status.code() == Some(1), "{said:?}");
         let status = s.cluster.wait_new_primary(epoch)?;
         ensure!(status.primary.as_deref() != Some(&primary), "the damaged node leads");
         s.cluster.wait_healthy()?;
-        let said = s.cluster.trine_ok(&["volume", "verify"])?;
+        let said = s.cluster.trine_ok(&["verify"])?;
         // The former primary has applied the end of its log again, or was repaired or rebuilt.
         ensure!(said.contains("are equal"), "{said}");
         let events = s.cluster.trine_ok(&["events", "--json"])?;
@@ -119,7 +119,7 @@ fn pass_a_checkpoint(s: &VolumeScenario) -> Result<()> {
 fn wait_healed(s: &VolumeScenario, node: &str) -> Result<()> {
     wait_until("a new copy", 3 * SOON, || Ok(!s.new_copies(node)?.is_empty()))?;
     s.cluster.wait_healthy()?;
-    let said = s.cluster.trine_ok(&["volume", "verify"])?;
+    let said = s.cluster.trine_ok(&["verify"])?;
     ensure!(said.contains("3 copies of") && said.contains("are equal\n"), "{said}");
     Ok(())
 }
@@ -172,7 +172,7 @@ fn checksums_survive_a_return_to_the_last_release() -> Result<()> {
             s.cluster.wait_healthy().map(drop)
         };
         let verify = |ending: &str| {
-            let said = s.cluster.trine_ok(&["volume", "verify"])?;
+            let said = s.cluster.trine_ok(&["verify"])?;
             ensure!(said.contains("3 copies of") && said.contains(ending), "{said}");
             Ok(())
         };
