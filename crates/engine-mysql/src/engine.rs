@@ -347,7 +347,8 @@ impl SwitchoverChecks for MysqlEngine {
     }
 
     fn has_unchecked_ddl(&self) -> bool {
-        self.inner.running().ddl.is_unchecked()
+        let ddl = &self.inner.running().ddl;
+        ddl.is_unchecked() || ddl.is_postponed
     }
 
     /// The rows of MEMORY tables are in the binlog.
@@ -527,8 +528,9 @@ impl Verifier for MysqlEngine {
         self.run(move |this| async move { this.verify(max_bytes_per_s, &progress).await }).await
     }
 
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
-        self.run(|this| async move { this.check_ddl().await }).await
+    async fn check_ddl(&self, postponed: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError> {
+        let postponed = postponed.clone();
+        self.run(|this| async move { this.check_ddl(&postponed).await }).await
     }
 }
 

@@ -20,13 +20,14 @@ use trine_engine_core::common::threads::Threads;
 use trine_engine_core::common::work_watch::stalled;
 use trine_engine_core::guard::GuardClient;
 use trine_engine_core::guard::process_tree::ProcessFilter;
-use trine_engine_core::{SharedCredentials, 
+use trine_engine_core::{
     Accounts, AdoptionResult, BackupSource, ClientSessions, CommitTimes, Connections, CopyId, Credentials,
     DataOrigin, DatabaseSettings, Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup,
     Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
     OffsetUnit, OptionalParts, Parameters, Passwords, PeerConnector, PeerRequest, PendingRestart,
     ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped,
-    Role, Sealed, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
+    Role, Sealed, SharedCredentials, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier,
+    Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock, LocalStream};
 use trine_protocol::{
@@ -644,7 +645,7 @@ impl Verifier for PostgresEngine {
     }
 
     /// DDL reaches the standbys as WAL, so its result is the same everywhere.
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+    async fn check_ddl(&self, _: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError> {
         Ok(None)
     }
 }

@@ -444,7 +444,7 @@ impl Verifier for VolumeEngine {
         self.run(work).await
     }
 
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+    async fn check_ddl(&self, _: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError> {
         Ok(None)
     }
 }

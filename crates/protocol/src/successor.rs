@@ -168,10 +168,7 @@ pub(crate) fn switchover_target(
             return Err(format!("{n} has little room on its disk"));
         }
         if report.replay_lag > SWITCHOVER_LAG {
-            return Err(format!(
-                "{n} has {} bytes to replay; at most {SWITCHOVER_LAG} are allowed",
-                report.replay_lag
-            ));
+            return Err(format!("{n} has too much left to replay: see its lag in `trine status`"));
         }
         // Clients wait while the rest of the log is replayed.
         let replayed = report.position.map_or(0, |p| p.offset).saturating_sub(report.replay_lag);

@@ -8,6 +8,7 @@ use trine_engine_core::{
     CommitTimes, Credentials, DatabaseSettings, Diagnostics, EngineError, Finding, Measurements, Parameters,
     Passwords, PendingRestart, ReplayFault, Verification, Verifier,
 };
+use trine_protocol::NodeName;
 
 use super::handle::DatabaseHandle;
 use super::world::Shared;
@@ -54,7 +55,7 @@ impl<const IS_SEMISYNC: bool> Verifier for SimulatedEngine<IS_SEMISYNC> {
         self.handle.verify(progress).await
     }
 
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+    async fn check_ddl(&self, _: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError> {
         Ok(None)
     }
 }

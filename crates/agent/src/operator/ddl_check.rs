@@ -16,10 +16,21 @@ use crate::node::Node;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long consensus may take to record a difference.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
+/// The check does not wait for a standby with more replication lag than this, in seconds.
+const MAX_LAG_S: f64 = 5.0;
 
 /// Compares the copies after DDL, and whenever this is due or an operator asks.
 pub(crate) async fn run_verifier(node: Arc<Node>, engine: Arc<dyn Verifier>) {
     tokio::join!(check_after_ddl(&node, &*engine), verify_when_due(&node, &*engine));
+}
+
+/// The standbys that would hold up the check of another one, and thereby a switchover to it.
+fn far_behind(node: &Node) -> BTreeSet<NodeName> {
+    let view = node.cluster_view.borrow();
+    let lags = view.reports.iter().filter(|(name, _)| *name != node.me());
+    let lags = lags.filter_map(|(name, full)| Some((name, full.status.lag_seconds?)));
+    let (far, near): (Vec<_>, Vec<_>) = lags.partition(|(_, lag)| *lag > MAX_LAG_S);
+    far.into_iter().filter(|_| !near.is_empty()).map(|(name, _)| name.clone()).collect()
 }
 
 async fn check_after_ddl(node: &Arc<Node>, engine: &dyn Verifier) {
@@ -30,7 +41,8 @@ async fn check_after_ddl(node: &Arc<Node>, engine: &dyn Verifier) {
         let _ = timeout(CHECK_INTERVAL, requests.changed()).await;
         let (asked, state) = (*requests.borrow_and_update(), node.state());
         let (before, known) = (faults.differing.borrow().clone(), known_problems(node));
-        let found = if leads(node) { engine.check_ddl().await } else { Ok(None) };
+        let postponed = far_behind(node);
+        let found = if leads(node) { engine.check_ddl(&postponed).await } else { Ok(None) };
         if let Ok(found) = &found {
             let members =
                 found.iter().flat_map(|f| &f.nodes).filter(|(name, _)| state.members.contains_key(*name));
@@ -38,6 +50,7 @@ async fn check_after_ddl(node: &Arc<Node>, engine: &dyn Verifier) {
                 |table| format!("its copy differs from the primary's since DDL, and is rebuilt: {table}");
             faults.differing.send_replace(members.map(|(name, table)| (name.clone(), text(table))).collect());
         }
+        faults.postponed.send_replace(postponed);
         faults.answered.send_replace(asked);
         let differing: BTreeMap<NodeName, String> = faults.differing.borrow().clone();
         spared.retain(|name| differing.contains_key(name));

@@ -320,7 +320,11 @@ async fn ddl_obstacle(node: &Node, successor: Option<&NodeName>, limit: Duration
     let differing = faults.differing.borrow().clone();
     match differing.iter().find(|(name, _)| successor.is_none_or(|to| to == *name)) {
         Some((name, text)) => Some(format!("{name}: {text}")),
-        None => (!is_answered && node.has_unchecked_ddl() && !node.state().is_slow(node.me()))
-            .then(|| "the copies are still being compared after DDL".to_owned()),
+        None if !node.has_unchecked_ddl() || node.state().is_slow(node.me()) => None,
+        None => match successor.filter(|to| faults.postponed.borrow().contains(*to)) {
+            Some(to) => Some(format!("{to} lags too far behind to be compared after DDL")),
+            None => (!is_answered)
+                .then(|| "the standbys are still replaying DDL, or being compared after it".to_owned()),
+        },
     }
 }

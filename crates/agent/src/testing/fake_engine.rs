@@ -441,7 +441,7 @@ impl Verifier for FakeEngine {
         Err(EngineError::Unsupported { operation: "compare the copies of", kind: self.kind() })
     }
 
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError> {
+    async fn check_ddl(&self, _: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError> {
         Ok(None)
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
+use trine_protocol::NodeName;
 
 use crate::{CommitTimes, EngineError, Finding, Measurements, ReplayFault, Verification};
 
@@ -31,11 +32,11 @@ pub trait Verifier: Send + Sync {
     ) -> Result<(), EngineError>;
 
     /// On a primary whose log has statements as text: compares what new DDL has made of each copy. A fault is
-    /// returned until its copies are equal again.
+    /// returned until its copies are equal again. The `postponed` standbys are compared by a later call.
     ///
     /// # Errors
     /// As for [`verify`](Self::verify).
-    async fn check_ddl(&self) -> Result<Option<ReplayFault>, EngineError>;
+    async fn check_ddl(&self, postponed: &BTreeSet<NodeName>) -> Result<Option<ReplayFault>, EngineError>;
 }
 
 /// Measures and examines the database, for the metrics, `trine doctor` and planned operations.

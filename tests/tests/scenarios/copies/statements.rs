@@ -203,6 +203,34 @@ fn a_difference_that_no_endpoint_sees_is_found_and_repaired() {
     });
 }
 
+#[test]
+fn a_standby_that_lags_holds_up_no_switchover_to_the_other() {
+    scenario_on(TestDatabase::Mariadb, "ddl-lag", Options::local(), |s| {
+        let (cluster, standbys) = (&s.cluster, s.cluster.wait_healthy()?.standbys());
+        let (late, current) = (&standbys[0], &standbys[1]);
+        ensure!(as_app(cluster, "create table held (id int primary key)")?.is_none());
+        let reader = NodeSession::of(cluster, late)?;
+        wait_until("the standby to have the table", SOON, || {
+            Ok(reader.rows("lock tables app.held read").is_ok())
+        })?;
+        ensure!(as_app(cluster, "insert into held values (1)")?.is_none());
+        wait_until("a long lag", SOON, || {
+            let status: serde_json::Value = serde_json::from_str(&cluster.trine_ok(&["status", "--json"])?)?;
+            let mut nodes = status["nodes"].as_array().into_iter().flatten();
+            Ok(nodes.any(|node| node["name"] == **late && node["lag_seconds"].as_f64() > Some(7.0)))
+        })?;
+        ensure!(as_app(cluster, "alter table held add a int")?.is_none());
+        wait_until("a refusal that names the lag", SOON, || {
+            let said = cluster.trine(&["switchover", "--to", late, "--timeout", "1"])?;
+            Ok(String::from_utf8_lossy(&said.stderr).contains("lags too far behind"))
+        })?;
+        cluster.trine_ok(&["switchover", "--to", current])?;
+        ensure!(cluster.primary()? == *current);
+        drop(reader);
+        checks::not_rebuilt(cluster)
+    });
+}
+
 fn an_error_of_the_appliers_is_named_and_backed_up(database: TestDatabase) {
     let store = TestStore::create(&format!("applier-{database:?}")).unwrap();
     scenario_on(database, "applier", store.options(Options::local()), |s| {
