@@ -132,8 +132,8 @@ pub enum AgentError {
         /// The incarnation of the restored cluster.
         incarnation: u64,
     },
-    /// The agent has to restart within the same process. [`crate::run`] does this, but leaves
-    /// [`Ordered`](crate::RestartReason::Ordered) to its caller.
+    /// The agent has to restart within the same process. [`crate::runtime::run`] does this, but leaves
+    /// [`Ordered`](crate::restart::RestartReason::Ordered) to its caller.
     #[error("the agent has to restart")]
     Restart(crate::restart::RestartReason),
 }

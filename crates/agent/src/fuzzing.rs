@@ -11,7 +11,7 @@ use trine_protocol::{
     goal,
 };
 
-use crate::controller::Greeting;
+use crate::failover::controller::Greeting;
 use crate::incarnation::IncarnationSwitch;
 
 /// Parses a configuration file, and the file of a switch to another incarnation.

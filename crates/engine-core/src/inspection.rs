@@ -8,8 +8,8 @@ use trine_protocol::{CopyState, Moment, NodeName, Position};
 
 use crate::CopyId;
 
-/// The result of [`crate::Observation::inspect`]. The fields about the running database come from the database's
-/// answer. They are `None` when it did not answer.
+/// The result of [`crate::Observation::inspect`]. The fields about the running database come from the
+/// database's answer. They are `None` when it did not answer.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct Inspection {
     /// The state of the copy on disk.
@@ -28,8 +28,8 @@ pub struct Inspection {
     pub identity: Option<CopyId>,
     /// The current timeline. On a primary this is the epoch in which the database was promoted.
     pub timeline: Option<u64>,
-    /// The position of the data, as far as known now. Only [`crate::Replication::seal`] returns a position that
-    /// decisions may rely on.
+    /// The position of the data, as far as known now. Only [`crate::Replication::seal`] returns a position
+    /// that decisions may rely on.
     pub position: Option<Position>,
     /// The node that the database is configured to follow.
     pub following: Option<NodeName>,

@@ -50,7 +50,8 @@ pub use container_error::ContainerError;
 pub use credentials::{Credentials, SharedCredentials};
 pub use engine::{
     Accounts, ClientSessions, Connections, DataOrigin, Diagnostics, Engine, Fencing, LogRetention,
-    Observation, OptionalParts, Parameters, Passwords, Replication, SwitchoverChecks, SyncBarrier, Verifier,
+    Observation, OptionalParts, Passwords, Replication, ServerParameters, SwitchoverChecks, SyncBarrier,
+    Verifier,
 };
 pub use error::{EngineError, copy_state_after};
 pub use fetched_backup::FetchedBackup;

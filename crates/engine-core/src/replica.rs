@@ -76,8 +76,8 @@ pub trait ReplicaDatabase: Send + Sync + fmt::Debug + 'static {
     /// Other errors are as in [`open`](Self::open).
     async fn apply(&self, log: LogReader) -> Result<(), EngineError>;
 
-    /// Opens a connection for a client, whose `origin` the login rules see. The session sees at least the last
-    /// [`ReplicaProgress::visible`].
+    /// Opens a connection for a client, whose `origin` the login rules see. The session sees at least the
+    /// last [`ReplicaProgress::visible`].
     ///
     /// # Errors
     /// The database accepts no clients now.

@@ -5,8 +5,8 @@ use trine_protocol::{Epoch, Position};
 /// Replication of this node's copy was cut, and stayed cut until the position of its data was read.
 ///
 /// A copy that still receives log could acknowledge a commit of the old primary after the election. The
-/// elected node may lack that commit, although a client has been told that it is safe. [`Replication::promote`]
-/// therefore requires this value, and [`Replication::seal`] returns it.
+/// elected node may lack that commit, although a client has been told that it is safe.
+/// [`Replication::promote`] therefore requires this value, and [`Replication::seal`] returns it.
 ///
 /// [`Replication::promote`]: crate::Engine::promote
 /// [`Replication::seal`]: crate::Engine::seal

@@ -17,9 +17,9 @@ use trine_engine_core::{
     Accounts, AdoptionResult, BackupSource, ClientSessions, CommitTimes, Connections, CopyId, Credentials,
     DataOrigin, DatabaseSettings, Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup,
     Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
-    OffsetUnit, OptionalParts, Parameters, Passwords, PeerConnector, PeerRequest, PendingRestart,
-    ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped,
-    Role, Sealed, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
+    OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress,
+    ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed,
+    ServerParameters, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{
@@ -452,7 +452,7 @@ impl Passwords for MysqlEngine {
 }
 
 #[async_trait]
-impl Parameters for MysqlEngine {
+impl ServerParameters for MysqlEngine {
     async fn validate_settings(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.validate_settings(this.parameters()).await.map(drop) }).await
     }

@@ -24,9 +24,9 @@ use trine_engine_core::{
     Accounts, AdoptionResult, BackupSource, ClientSessions, CommitTimes, Connections, CopyId, Credentials,
     DataOrigin, DatabaseSettings, Diagnostics, Engine, EngineError, EpochHistory, Fencing, FetchedBackup,
     Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
-    OffsetUnit, OptionalParts, Parameters, Passwords, PeerConnector, PeerRequest, PendingRestart,
-    ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped,
-    Role, Sealed, SharedCredentials, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier,
+    OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress,
+    ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed,
+    ServerParameters, SharedCredentials, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier,
     Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock, LocalStream};
@@ -567,7 +567,7 @@ impl Passwords for PostgresEngine {
 }
 
 #[async_trait]
-impl Parameters for PostgresEngine {
+impl ServerParameters for PostgresEngine {
     async fn validate_settings(&self) -> Result<(), EngineError> {
         self.run(|this| async move { this.validate_settings(&this.parameters()).await }).await
     }

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_engine_core::{
-    CommitTimes, Credentials, DatabaseSettings, Diagnostics, EngineError, Finding, Measurements, Parameters,
-    Passwords, PendingRestart, ReplayFault, Verification, Verifier,
+    CommitTimes, Credentials, DatabaseSettings, Diagnostics, EngineError, Finding, Measurements, Passwords,
+    PendingRestart, ReplayFault, ServerParameters, Verification, Verifier,
 };
 use trine_protocol::NodeName;
 
@@ -100,7 +100,7 @@ impl<const IS_SEMISYNC: bool> Diagnostics for SimulatedEngine<IS_SEMISYNC> {
 }
 
 #[async_trait]
-impl<const IS_SEMISYNC: bool> Parameters for SimulatedEngine<IS_SEMISYNC> {
+impl<const IS_SEMISYNC: bool> ServerParameters for SimulatedEngine<IS_SEMISYNC> {
     async fn validate_settings(&self) -> Result<(), EngineError> {
         Ok(())
     }

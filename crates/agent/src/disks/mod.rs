@@ -7,6 +7,7 @@
 mod aside;
 mod marker;
 mod nesting;
+pub(crate) mod probe;
 mod problem;
 #[cfg(test)]
 mod tests;

@@ -3,10 +3,11 @@
 //! The file `incarnation.next` decides the switch. Before it exists, nothing is changed. While it exists, the
 //! next agent or restore completes the switch before anything else. No step deletes old data.
 
-use std::fs::{self, File, Permissions};
-use std::io::{self, ErrorKind, Write};
+use std::fs::{File, Permissions};
+use std::io::{ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use serde::{Deserialize, Serialize};
 use trine_config::Config;

@@ -17,7 +17,7 @@ use trine_protocol::NodeName;
 use trine_transport::{CallRefused, Identity, PeerServer, Service, response_body};
 
 use super::{FakeConsensus, FakeEngine};
-use crate::peers::HistoryResponse;
+use crate::failover::HistoryResponse;
 
 /// A test's own answer to a method. It may change the state of the node that calls.
 pub(super) type Answers = fn(&str, &FakeConsensus) -> Option<serde_json::Value>;

@@ -1,24 +1,23 @@
 //! One node of a cluster of three.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tokio::sync::{Notify, watch};
 use trine_config::{Config, Secrets};
-use trine_engine_core::{CopyState, Engine, Inspection, ProcessState};
-use trine_metrics::{Metrics, SeriesHistory};
+use trine_engine_core::ProcessState;
 use trine_platform::{Clock, Disk, FileDisk, Network};
 use trine_protocol::{Epoch, Position};
 use trine_transport::{Authority, Identity, Peers};
 
 use super::fake_primary::{Answers, FakePrimary};
 use super::{FakeConsensus, FakeEngine, NoNetwork, POSITION, TestClock, name, wait_for};
-use crate::node::{
-    Availability, ClusterView, DrillStore, EventLog, Investigation, LocalVoter, Node, Notifier,
-    ReconcilerState, ReplicaRegistry, ReportStore, RouteTable, Serving, TaskMetrics, Ticks,
-};
+use crate::features::events::EventLog;
+use crate::features::notifications::Notifier;
+use crate::features::replacement;
+use crate::runtime::{Node, Setup};
+use crate::shared::{LocalVoter, ReconcilerState};
 
 const CLUSTER: &str = "test";
 
@@ -37,13 +36,13 @@ impl TestNode {
     /// Creates the node `me`, which knows that it has promised nothing yet.
     pub(crate) async fn new(me: &str) -> Self {
         let new = Self::without_promise(me).await;
-        new.node.voter.restore_promise(Epoch::ZERO).await.unwrap();
+        new.node.failover.voter.restore_promise(Epoch::ZERO).await.unwrap();
         new
     }
 
     /// Creates the node `me` with an empty disk. It does not know what it has promised.
     pub(crate) async fn without_promise(me: &str) -> Self {
-        Self::create(me, None).await
+        Self::create(me, None, |_| {}).await
     }
 
     /// Like [`new`](Self::new), but n1 can be reached, and answers with the history of its log.
@@ -53,88 +52,52 @@ impl TestNode {
 
     /// Like [`with_primary`](Self::with_primary), with more answers of n1.
     pub(crate) async fn with_answers(me: &str, answers: Answers) -> Self {
-        let new = Self::create(me, Some(answers)).await;
-        new.node.voter.restore_promise(Epoch::ZERO).await.unwrap();
+        let new = Self::create(me, Some(answers), |_| {}).await;
+        new.node.failover.voter.restore_promise(Epoch::ZERO).await.unwrap();
         new
     }
 
-    async fn create(me: &str, primary: Option<Answers>) -> Self {
+    /// Like [`new`](Self::new), after `adjust` has changed what the node is made of.
+    pub(crate) async fn with_setup(me: &str, adjust: impl FnOnce(&mut Setup)) -> Self {
+        let new = Self::create(me, None, adjust).await;
+        new.node.failover.voter.restore_promise(Epoch::ZERO).await.unwrap();
+        new
+    }
+
+    async fn create(me: &str, primary: Option<Answers>, adjust: impl FnOnce(&mut Setup)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let config = config(me, folder.path());
         let clock: Arc<dyn Clock> = Arc::new(TestClock::start());
         let disk: Arc<dyn Disk> = Arc::new(FileDisk::open(config.state_dir()).unwrap());
         let engine = Arc::new(FakeEngine::new());
-        let parts = engine.clone().optional_parts();
         let consensus = Arc::new(FakeConsensus::new(&config));
-        let metrics = Metrics::new(&config.cluster, config.node.as_str());
-        let node = Arc::new(Node {
-            reports: ReportStore::new(config.node.clone(), clock.clone()),
-            ticks: Ticks::start(std::time::Duration::ZERO),
-            fencing: engine.clone(),
-            connections: engine.clone(),
-            diagnostics: engine.clone(),
-            parameters: parts.parameters,
-            accounts: parts.accounts,
-            sessions: parts.sessions,
-            switchover: parts.switchover,
-            account_lock: Arc::default(),
-            voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
-            events: Arc::new(EventLog::open(disk.clone())),
-            pulse: watch::Sender::new(clock.now()),
-            drills: DrillStore::open(disk.clone()),
-            notifier: Notifier::new(Vec::new(), clock.clone(), Arc::new(NoNetwork)),
-            availability: Availability::new(disk.clone()),
-            routes: RouteTable::default(),
-            endpoints: crate::node::Endpoints::default(),
-            drill_work: crate::node::DrillWork::default(),
-            comparisons: crate::node::Comparisons::default(),
-            operations: crate::node::OperationState::default(),
-            lease: watch::Sender::default(),
-            last_streaming: watch::Sender::default(),
-            sealed_copy: Mutex::default(),
-            paths: crate::node::PathTable::new(clock.clone()),
-            strain: crate::node::Strain::new(clock.clone()),
-            reconciler: watch::Sender::new(ReconcilerState::default()),
-            positions: Mutex::default(),
-            files: crate::node::FileComparison::default(),
-            investigation: Investigation::default(),
-            latencies: crate::node::Latencies::default(),
-            disks: crate::node::DiskState::default(),
-            replicas: ReplicaRegistry::new(&config, Arc::new(NoNetwork)),
-            restart: watch::Sender::default(),
-            inspect_now: Notify::new(),
-            metrics_history: SeriesHistory::default(),
-            rotation: crate::node::RotationState::default(),
-            secrets: watch::Sender::new(Arc::new(Secrets {
+        let mut setup = Setup {
+            secrets: Secrets {
                 api_token: "test-token".to_owned(),
                 superuser_password: "not used".to_owned(),
                 app_password: "not used".to_owned(),
                 notify: std::collections::BTreeMap::new(),
-            })),
-            core: Arc::new(crate::node::Core {
-                floor: crate::node::Saved::floor(disk.clone()),
-                barriers: engine.clone(),
-                problems: watch::Sender::default(),
-                clock: clock.clone(),
-                engine: engine.clone(),
-                consensus: consensus.clone(),
-                peers: Arc::new(peers(&config, primary, consensus.clone())),
-                serving: Arc::new(Serving::new(clock.clone())),
-                site: crate::node::SiteState::default(),
-                host: Arc::new(crate::replacement::ThisHost),
-                inspection: watch::Sender::new(Inspection::of(CopyState::Missing, ProcessState::Stopped)),
-                proof: crate::node::Saved::proof(disk.clone()),
-                cluster_view: watch::Sender::new(ClusterView::default()),
-                progress: watch::Sender::default(),
-                store: crate::node::StoreState::default(),
-                claim: None,
-                report_now: Notify::new(),
-                task_metrics: TaskMetrics::new(&metrics, &config),
-                name: config.node.clone(),
-                configs: watch::Sender::new(Arc::new(config)),
-            }),
-            metrics,
-        });
+            },
+            network: Arc::new(NoNetwork),
+            disk: disk.clone(),
+            engine: engine.clone(),
+            host: Arc::new(replacement::ThisHost),
+            consensus: consensus.clone(),
+            peers: Arc::new(peers(&config, primary, consensus.clone())),
+            voter: LocalVoter::open(clock.clone(), disk.clone(), config.timing.lease).unwrap(),
+            claim: None,
+            events: Arc::new(EventLog::open(disk.clone())),
+            notifier: Notifier::new(Vec::new(), clock.clone(), Arc::new(NoNetwork)),
+            rotation: Default::default(),
+            upgrades: Default::default(),
+            disks: Default::default(),
+            store: Default::default(),
+            site: Default::default(),
+            config,
+            clock,
+        };
+        adjust(&mut setup);
+        let node = Node::new(setup);
         node.inspect().await;
         Self { node, engine, consensus, disk, _folder: folder }
     }
@@ -147,7 +110,7 @@ impl TestNode {
         self.engine.change(|seen| seen.process = ProcessState::Running);
         self.node.inspect().await;
         self.node.serving.begin(Epoch(epoch), self.node.clock.now() + Duration::from_secs(60));
-        self.node.update_reconciler(|r| r.leading = Some(Epoch(epoch)));
+        self.node.failover.update_reconciler(|r| r.leading = Some(Epoch(epoch)));
     }
 
     /// Waits until the reconciler has sealed `epoch`, and returns the position.

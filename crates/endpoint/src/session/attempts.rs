@@ -245,8 +245,8 @@ impl<'a> Attempts<'a> {
         None
     }
 
-    /// In MySQL's protocol, passes the database's greeting on, and answers a request for TLS. The client loses
-    /// this attempt if another one needs its place among the logins, or its turn.
+    /// In MySQL's protocol, passes the database's greeting on, and answers a request for TLS. The client
+    /// loses this attempt if another one needs its place among the logins, or its turn.
     async fn greet(
         &mut self,
         mut client: Conn,
@@ -274,7 +274,8 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    /// Requests that have come with the login must wait for a strong read like any. MySQL's tracker holds them.
+    /// Requests that have come with the login must wait for a strong read like any. MySQL's tracker holds
+    /// them.
     fn split_off_requests(&self, received: &mut Vec<u8>) -> Vec<u8> {
         let login_length = match (self.wire, received.first_chunk()) {
             _ if !self.shared.dialer.reads_strongly() => usize::MAX,

@@ -29,7 +29,7 @@ pub trait Passwords: Send + Sync {
 
 /// Checks and changes the database's own parameters.
 #[async_trait]
-pub trait Parameters: Send + Sync {
+pub trait ServerParameters: Send + Sync {
     /// Checks that the database accepts the user's settings. Called before a new cluster has any data.
     ///
     /// # Errors

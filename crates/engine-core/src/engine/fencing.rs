@@ -10,8 +10,8 @@ use crate::EngineError;
 /// Stops the database, at once or after its last commit.
 #[async_trait]
 pub trait Fencing: Send + Sync {
-    /// Kills the database at once. Never blocks. [`process`](super::Observation::process) shows when no process of the
-    /// database is left.
+    /// Kills the database at once. Never blocks. [`process`](super::Observation::process) shows when no
+    /// process of the database is left.
     fn kill(&self);
 
     /// Arms the guard, or moves its deadline. The guard kills the database at `deadline` unless the deadline
@@ -42,8 +42,8 @@ pub trait Fencing: Send + Sync {
     async fn stop(&self) -> Result<(), EngineError>;
 
     /// Stops a primary that another node is about to replace, as soon as a standby has everything that the
-    /// primary has written. Clients wait meanwhile. By default the same as [`stop`](Self::stop), which is
-    /// right for a database that stops quickly.
+    /// primary has written. Clients wait meanwhile. A database that stops quickly can just
+    /// [`stop`](Self::stop).
     ///
     /// # Errors
     /// The database may still run: kill it.
@@ -74,7 +74,8 @@ pub trait SwitchoverChecks: Send + Sync {
     /// The database does not answer.
     async fn running_ddl(&self, min_age: Duration) -> Result<Option<String>, EngineError>;
 
-    /// Whether [`check_ddl`](super::Verifier::check_ddl) has found DDL, and has no result for it yet. Never blocks.
+    /// Whether [`check_ddl`](super::Verifier::check_ddl) has found DDL, and has no result for it yet. Never
+    /// blocks.
     fn has_unchecked_ddl(&self) -> bool;
 
     /// On a primary: whether [`keep_unlogged`](Self::keep_unlogged) has anything to keep.

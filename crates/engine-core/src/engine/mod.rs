@@ -23,7 +23,7 @@ use crate::{
     ReplicaOptions,
 };
 
-pub use administration::{Accounts, Parameters, Passwords};
+pub use administration::{Accounts, Passwords, ServerParameters};
 pub use connections::{ClientSessions, Connections};
 pub use diagnostics::{Diagnostics, Verifier};
 pub use fencing::{Fencing, SwitchoverChecks};
@@ -70,7 +70,7 @@ pub trait Engine: Replication + Connections + Passwords + Verifier + Diagnostics
 #[derive(Clone, Default)]
 #[expect(missing_docs, reason = "the traits describe them")]
 pub struct OptionalParts {
-    pub parameters: Option<Arc<dyn Parameters>>,
+    pub parameters: Option<Arc<dyn ServerParameters>>,
     pub accounts: Option<Arc<dyn Accounts>>,
     pub sessions: Option<Arc<dyn ClientSessions>>,
     pub switchover: Option<Arc<dyn SwitchoverChecks>>,

@@ -16,8 +16,9 @@ pub trait Observation: Send + Sync {
     /// What the offsets of this database's positions count.
     fn offset_unit(&self) -> OffsetUnit;
 
-    /// Whether [`Replication::rejoin`](super::Replication::rejoin) only truncates the log, so that the copy is complete at every moment, also
-    /// after a crash. Such a rewind need not wait for an epoch to open: see [`trine_protocol::goal()`].
+    /// Whether [`Replication::rejoin`](super::Replication::rejoin) only truncates the log, so that the copy
+    /// is complete at every moment, also after a crash. Such a rewind need not wait for an epoch to open: see
+    /// [`trine_protocol::goal()`].
     fn has_atomic_rewind(&self) -> bool;
 
     /// The state of the database's processes, as the guard sees it. The end of the database shows within

@@ -11,8 +11,8 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Error, OptsBuilder};
 use trine_config::EngineKind;
 use trine_endpoint::mysql_words;
-use trine_engine_mysql::Dialect;
 use trine_engine_core::common::quoting::mysql::quoted;
+use trine_engine_mysql::Dialect;
 
 use super::statements::{Statement, StatementReader};
 use crate::error::{MoveInError, MoveResult};

@@ -17,8 +17,8 @@ mod witness;
 
 use std::path::{Path, PathBuf};
 
-use trine_engine_postgres::move_checks::DATABASES;
 use trine_engine_core::common::quoting::postgres::{literal, quoted};
+use trine_engine_postgres::move_checks::DATABASES;
 
 pub(crate) use self::catalog::catalogs;
 pub(crate) use self::publication::protect;

@@ -13,8 +13,8 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use tokio::process::Command;
 use tokio::time::{sleep, timeout};
 use trine_config::{Config, EngineKind};
-use trine_engine_mysql::Dialect;
 use trine_engine_core::common::quoting::mysql::hex_literal;
+use trine_engine_mysql::Dialect;
 
 pub(crate) use self::postgres::Parameters;
 pub(crate) use self::session::{Driver, Row, Session};

@@ -1,0 +1,127 @@
+//! The reports of all nodes, which the controller sends to every node. With them, any node can show the state
+//! of the whole cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use trine_api::NodeStatus;
+use trine_platform::Clock;
+use trine_protocol::{
+    ClusterState, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem, Readiness,
+    ReplacementReports, RolloutReport, ServiceReport, next_step,
+};
+
+use super::own_proof::ProofRecord;
+
+/// The age from which a report no longer counts. A node without a newer report counts as silent.
+pub(crate) const MAX_REPORT_AGE: Duration = Duration::from_millis(1500);
+
+/// Returns the status of the cluster, as the API shows it.
+pub(crate) type StatusSource = std::sync::Arc<dyn Fn() -> trine_api::Status + Send + Sync>;
+
+/// A node's report on itself: `report` for the controller, `status` for people.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct FullReport {
+    pub(crate) report: NodeReport,
+    pub(crate) status: NodeStatus,
+    /// Whether reader endpoints may lead to this node.
+    pub(crate) readable: bool,
+    /// Whether the node is a standby that does not apply what it receives, and has said so in an alarm.
+    #[serde(default)]
+    pub(crate) is_replay_stuck: bool,
+    #[serde(default)]
+    pub(crate) disks: ProbedDisks,
+    /// From the leader of consensus: how a replacement stands.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) replacement: Option<String>,
+    /// Whether the node still applies its log, and can seal or follow only after that.
+    #[serde(default)]
+    pub(crate) is_applying: bool,
+    /// How far the node is with the specification.
+    #[serde(default)]
+    pub(crate) rollout: RolloutReport,
+    /// All problems that the node knows, for the cluster's troubles.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) problems: Vec<Problem>,
+    /// The fingerprint of the node's `[autoscaling]`. 0: the node has no such table. `None`: the node runs an
+    /// older version, which does not say. Only release 33c4ff34 reads this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) autoscaling: Option<u64>,
+    /// `None`: the node runs an older version, which answers no probes of its peer port either.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) service: Option<ServiceReport>,
+    /// Only in a cluster with a source or a second site.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) site: Option<trine_protocol::SiteReport>,
+    /// `None`: the node runs an older version, which keeps no proof of its copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) comparisons: Option<ComparisonReport>,
+}
+
+/// The reports that the controller has. Each node gets them as the answer to its own report.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct ClusterView {
+    /// The node that runs the controller.
+    pub(crate) from: Option<NodeName>,
+    /// The latest report of each node that the controller still hears from.
+    pub(crate) reports: BTreeMap<NodeName, FullReport>,
+    /// When this view arrived at this node.
+    #[serde(skip)]
+    pub(crate) at: Option<Moment>,
+}
+
+impl ClusterView {
+    /// After this time without news from the controller, a node counts as cut off from the others. It is
+    /// longer than the election of another leader of consensus.
+    pub(crate) const MAX_SILENCE: Duration = Duration::from_secs(5);
+
+    /// Whether this node has heard from the controller a short time ago.
+    pub(crate) fn is_current(&self, clock: &dyn Clock) -> bool {
+        self.at.is_some_and(|at| clock.now().since(at) < clock.patient(Self::MAX_SILENCE))
+    }
+
+    /// Whether the reports of this view still count.
+    pub(crate) fn is_recent(&self, clock: &dyn Clock) -> bool {
+        self.at.is_some_and(|at| clock.now().since(at) < clock.patient(MAX_REPORT_AGE))
+    }
+
+    /// The next step of the rollout, according to these reports.
+    pub(crate) fn next_step(&self, state: &ClusterState) -> NextStep {
+        next_step(state, &self.reports.iter().map(|(name, r)| (name, (&r.report, &r.rollout))).collect())
+    }
+
+    /// The reports in the form that the rule of replacements takes.
+    pub(crate) fn disk_reports(&self) -> ReplacementReports<'_> {
+        self.reports.iter().map(|(name, r)| (name, (&r.report, &r.disks))).collect()
+    }
+
+    /// The reports in the form that the gate takes.
+    pub(crate) fn readiness(&self, state: &ClusterState) -> Readiness {
+        Readiness::with_disks(state, &self.disk_reports())
+    }
+
+    pub(crate) fn site_reports(&self) -> Vec<&trine_protocol::SiteReport> {
+        self.reports.values().filter_map(|full| full.site.as_ref()).collect()
+    }
+
+    pub(crate) fn node_reports(&self) -> BTreeMap<NodeName, &NodeReport> {
+        self.reports.iter().map(|(name, full)| (name.clone(), &full.report)).collect()
+    }
+
+    /// The latest report of a node, if it still counts.
+    pub(crate) fn recent_report(&self, clock: &dyn Clock, node: &NodeName) -> Option<&FullReport> {
+        self.reports.get(node).filter(|_| self.is_recent(clock))
+    }
+}
+
+/// The part of a node's report that is about comparisons.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ComparisonReport {
+    pub(crate) own: ProofRecord,
+    /// From a primary: the records that the copies should have by now.
+    pub(crate) verdicts: BTreeMap<NodeName, ProofRecord>,
+    /// From a primary: the last request for a rebuild that need not wait for a comparison any more.
+    pub(crate) checked_request: u64,
+}
