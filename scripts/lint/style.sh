@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Refuses two public types with the same name in the workspace (docs/glossary.md: each term has one meaning),
-# lines of more than 110 columns, and broken links.
+# Refuses two public types with the same name in the workspace,
+# lines of more than 110 columns, upward imports in the agent, and broken links.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 # mawk always counts bytes. So each awk counts bytes here, and leaves out the continuation bytes of UTF-8.
@@ -11,7 +11,7 @@ sources=(crates/*/src sim/src tests/src bench/src)
 twice=$(grep -rhoE '^ *pub (struct|enum|trait|type|union) [A-Za-z0-9_]+' --include='*.rs' "${sources[@]}" |
     awk '{print $NF}' | sort | uniq -d)
 if [ -n "$twice" ]; then
-    echo "error: several public types have the same name; rename all but one (docs/glossary.md):" >&2
+    echo "error: several public types have the same name; rename all but one:" >&2
     for name in $twice; do
         grep -rnE "^ *pub (struct|enum|trait|type|union) $name\b" --include='*.rs' "${sources[@]}" >&2
     done
@@ -33,6 +33,17 @@ long=$(printf '%s\n' "$code" "$prose" | sed '/^$/d')
 if [ -n "$long" ]; then
     echo "error: these lines have more than 110 columns:" >&2
     echo "$long" >&2
+    exit 1
+fi
+
+# The agent's imports point down, and no feature replicates or fences. Tests may use a whole node.
+upward=$(git ls-files crates/agent/src/{failover,features,shared} | grep -v /tests.rs | xargs awk '
+    /^mod tests \{/ { nextfile }
+    /crate::runtime/ || FILENAME !~ /\/failover\// && /crate::failover|dyn (Fencing|Replication)/ ||
+        FILENAME ~ /\/shared\// && /crate::features/ { print FILENAME ":" FNR }')
+if [ -n "$upward" ]; then
+    echo "error: these lines use a higher layer of the agent (docs/internals/architecture.md):" >&2
+    echo "$upward" >&2
     exit 1
 fi
 
