@@ -45,8 +45,8 @@ pub(crate) struct DdlState {
     pub(crate) checked: u64,
     pub(crate) equal: BTreeSet<NodeName>,
     pub(crate) differing: BTreeMap<NodeName, String>,
-    /// Whether a standby still has to be compared that is too far behind for this now.
-    pub(crate) is_postponed: bool,
+    /// The standbys that were too far behind for a comparison, and have not had one since.
+    pub(crate) pending: BTreeSet<NodeName>,
 }
 
 impl DdlState {

@@ -347,8 +347,11 @@ impl SwitchoverChecks for MysqlEngine {
     }
 
     fn has_unchecked_ddl(&self) -> bool {
-        let ddl = &self.inner.running().ddl;
-        ddl.is_unchecked() || ddl.is_postponed
+        self.inner.running().ddl.is_unchecked()
+    }
+
+    fn is_ddl_postponed(&self, standby: &NodeName) -> bool {
+        self.inner.running().ddl.pending.contains(standby)
     }
 
     /// The rows of MEMORY tables are in the binlog.

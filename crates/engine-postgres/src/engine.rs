@@ -455,6 +455,10 @@ impl SwitchoverChecks for PostgresEngine {
         false
     }
 
+    fn is_ddl_postponed(&self, _: &NodeName) -> bool {
+        false
+    }
+
     async fn has_unlogged(&self) -> Result<bool, EngineError> {
         self.run(|this| async move { this.unlogged_tables().await.map(|all| !all.is_empty()) }).await
     }

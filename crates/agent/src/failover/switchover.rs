@@ -84,7 +84,9 @@ pub(crate) async fn await_writes(node: &Failover, to: Option<&NodeName>) -> Opti
     let write = if write.is_some() {
         write
     } else {
-        ddl_obstacle(node, to, SHORT_DDL).await.filter(|_| node.verify.has_unchecked_ddl())
+        ddl_obstacle(node, to, SHORT_DDL)
+            .await
+            .filter(|_| node.verify.has_unchecked_ddl() || is_postponed(node, to))
     };
     if write.is_some() || node.long_write_end.load(Relaxed) == 0 {
         return write;
@@ -300,6 +302,10 @@ async fn wait_for_standby(node: &Failover, target: &NodeName, limit: Duration) -
     waited.map_err(|_| format!("{target} has not received the primary's whole log within {limit:?}{why}"))
 }
 
+fn is_postponed(node: &Failover, successor: Option<&NodeName>) -> bool {
+    node.switchover.as_ref().zip(successor).is_some_and(|(checks, to)| checks.is_ddl_postponed(to))
+}
+
 /// On the primary: checks the DDL up to now, for at most `limit`. Says why `successor` must not take over.
 async fn ddl_obstacle(node: &Failover, successor: Option<&NodeName>, limit: Duration) -> Option<String> {
     let faults = &node.verify.comparisons;
@@ -312,11 +318,12 @@ async fn ddl_obstacle(node: &Failover, successor: Option<&NodeName>, limit: Dura
     let differing = faults.differing.borrow().clone();
     match differing.iter().find(|(name, _)| successor.is_none_or(|to| to == *name)) {
         Some((name, text)) => Some(format!("{name}: {text}")),
-        None if !node.verify.has_unchecked_ddl() || node.state().is_slow(node.me()) => None,
-        None => match successor.filter(|to| faults.postponed.borrow().contains(*to)) {
-            Some(to) => Some(format!("{to} lags too far behind to be compared after DDL")),
-            None => (!is_answered)
-                .then(|| "the standbys are still replaying DDL, or being compared after it".to_owned()),
-        },
+        None if node.state().is_slow(node.me()) => None,
+        None if node.verify.has_unchecked_ddl() && !is_answered => {
+            Some("the standbys are still replaying DDL, or being compared after it".to_owned())
+        }
+        None => successor
+            .filter(|_| is_postponed(node, successor))
+            .map(|to| format!("{to} lags too far behind to be compared after DDL")),
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use trine_protocol::{Epoch, Moment};
+use trine_protocol::{Epoch, Moment, NodeName};
 
 use crate::EngineError;
 
@@ -74,9 +74,12 @@ pub trait SwitchoverChecks: Send + Sync {
     /// The database does not answer.
     async fn running_ddl(&self, min_age: Duration) -> Result<Option<String>, EngineError>;
 
-    /// Whether [`check_ddl`](super::Verifier::check_ddl) has found DDL, and has no result for it yet. Never
-    /// blocks.
+    /// Whether [`check_ddl`](super::Verifier::check_ddl) has found DDL, and has no result for it yet.
+    /// Never blocks.
     fn has_unchecked_ddl(&self) -> bool;
+
+    /// Whether that check was postponed for `standby`, and has not compared it since. Never blocks.
+    fn is_ddl_postponed(&self, standby: &NodeName) -> bool;
 
     /// On a primary: whether [`keep_unlogged`](Self::keep_unlogged) has anything to keep.
     ///

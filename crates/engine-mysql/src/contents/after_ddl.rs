@@ -35,7 +35,7 @@ impl Mysql {
             .keys()
             .filter(|node| !state.equal.contains(*node))
             .partition(|node| postponed.contains(*node));
-        state.is_postponed = state.scan.found.is_some() && !later.is_empty();
+        state.pending.extend(later.into_iter().filter(|_| state.scan.found.is_some()).cloned());
         save(&state);
         let Some((from, last)) = state.scan.found else { return Ok(None) };
         if !due.is_empty() {
@@ -47,6 +47,7 @@ impl Mysql {
                 |name: &str| name.split_once('.').is_some_and(|(_, t)| state.scan.altered.matches(t));
             for (node, table) in comparison.beginnings(is_altered).await? {
                 state.differing.remove(&node);
+                state.pending.remove(&node);
                 match table {
                     Some(table) => drop(state.differing.insert(node, table)),
                     None => drop(state.equal.insert(node)),
@@ -55,7 +56,7 @@ impl Mysql {
             state.checked = last;
         }
         // An absent standby will make of the log what the others have made.
-        if state.differing.is_empty() && !state.equal.is_empty() && !state.is_postponed {
+        if state.differing.is_empty() && !state.equal.is_empty() && state.pending.is_empty() {
             state.scan.clear();
         }
         save(&state);

@@ -42,8 +42,7 @@ async fn check_after_ddl(node: &Arc<Context>, engine: &dyn Verifier) {
         let _ = timeout(CHECK_INTERVAL, requests.changed()).await;
         let (asked, state) = (*requests.borrow_and_update(), node.state());
         let (before, known) = (faults.differing.borrow().clone(), known_problems(node));
-        let postponed = far_behind(node);
-        let found = if leads(node) { engine.check_ddl(&postponed).await } else { Ok(None) };
+        let found = if leads(node) { engine.check_ddl(&far_behind(node)).await } else { Ok(None) };
         if let Ok(found) = &found {
             let members =
                 found.iter().flat_map(|f| &f.nodes).filter(|(name, _)| state.members.contains_key(*name));
@@ -51,7 +50,6 @@ async fn check_after_ddl(node: &Arc<Context>, engine: &dyn Verifier) {
                 |table| format!("its copy differs from the primary's since DDL, and is rebuilt: {table}");
             faults.differing.send_replace(members.map(|(name, table)| (name.clone(), text(table))).collect());
         }
-        faults.postponed.send_replace(postponed);
         faults.answered.send_replace(asked);
         let differing: BTreeMap<NodeName, String> = faults.differing.borrow().clone();
         spared.retain(|name| differing.contains_key(name));

@@ -1,6 +1,6 @@
 //! What this node knows from its comparisons of the copies.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use tokio::sync::{Notify, watch};
 use trine_protocol::NodeName;
@@ -14,8 +14,6 @@ pub(crate) struct Comparisons {
     pub(crate) answered: watch::Sender<u64>,
     /// On a primary: the standbys whose copies differ since DDL, each with a sentence.
     pub(crate) differing: watch::Sender<BTreeMap<NodeName, String>>,
-    /// On a primary: the standbys that the last check of DDL has not waited for.
-    pub(crate) postponed: watch::Sender<BTreeSet<NodeName>>,
     /// The latest comparison of the copies' content that this node has run as the primary.
     pub(crate) latest: watch::Sender<Option<trine_api::VerificationStatus>>,
     /// Starts a comparison of the copies' content.
