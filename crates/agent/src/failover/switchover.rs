@@ -40,6 +40,10 @@ const LONG_WRITE: Duration = Duration::from_secs(2);
 const SHORT_DDL: Duration = Duration::from_secs(1);
 const DDL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// How long the comparison after DDL may take while clients still write. It then waits for the standbys' lag
+/// about four times, and in the pause only once.
+const BUSY_COMPARISON: Duration = Duration::from_secs(5);
+
 /// How long the database may take to say what runs. With the other steps of a handover, this stays below the
 /// controller's limit.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(1400);
@@ -84,7 +88,7 @@ pub(crate) async fn await_writes(node: &Failover, to: Option<&NodeName>) -> Opti
     let write = if write.is_some() {
         write
     } else {
-        ddl_obstacle(node, to, SHORT_DDL)
+        ddl_obstacle(node, to, BUSY_COMPARISON.saturating_sub(began.elapsed()).max(SHORT_DDL))
             .await
             .filter(|_| node.verify.has_unchecked_ddl() || is_postponed(node, to))
     };
