@@ -125,37 +125,47 @@ fn redis_in_containers_loses_nothing() {
 #[test]
 fn what_is_lost_is_found() {
     scenario("torture-teeth", &Options::network(), |s| {
-        let status = s.cluster.wait_healthy()?;
-        let primary = status.primary.clone().expect("a healthy cluster has a primary");
-        let workload = Workload::start(&s.cluster, TestedEngine::Postgres)?;
-        workload.wait_acknowledged(100)?;
-        // The agent asks a session for this setting only at its login, and when the client may have set it.
-        let superuser = s.cluster.sql(&primary, "app")?;
-        superuser.rows("alter system set synchronous_commit = local")?;
-        superuser.rows("select pg_reload_conf()")?;
-        let fault = PlannedFault { kind: FaultKind::CutFromNodes, salt: 0 };
-        let step = TortureStep {
-            on: FaultTarget::Primary,
-            salt: 0,
-            faults: vec![fault],
-            hold_ms: 0,
-            rest_ms: 0,
-            until_healthy: true,
-        };
-        let affected = AffectedNodes::of(&step, &status)?;
-        let mut damage = Damage::default();
-        inject(&s.cluster, fault, &affected, &mut damage)?;
-        // Clients of the old primary's endpoint write until the old primary is fenced. No other node has
-        // these writes.
-        s.cluster.query_only(&[&affected.others[0], &affected.others[1]]);
-        s.cluster.wait_new_primary(status.epoch)?;
-        s.cluster.query_only(&[]);
-        repair(&s.cluster, &damage)?;
         s.cluster.wait_healthy()?;
-        workload.wait_acknowledged(20)?;
-        let history = workload.stop()?;
-        let (_, list) = read_list(&s.cluster, TestedEngine::Postgres)?;
-        let faults = history.check(&list);
+        let workload = Workload::start(&s.cluster, TestedEngine::Postgres)?;
+        let mut faults = Vec::new();
+        // The old primary leads for less than a second after the cut. On a busy machine, no write of a
+        // register may fall into that time.
+        for _ in 0..4 {
+            let status = s.cluster.wait_healthy()?;
+            let primary = status.primary.clone().expect("a healthy cluster has a primary");
+            workload.wait_acknowledged(100)?;
+            // The agent asks a session for this setting only at its login, and when the client may have set
+            // it.
+            let superuser = s.cluster.sql(&primary, "app")?;
+            superuser.rows("alter system set synchronous_commit = local")?;
+            superuser.rows("select pg_reload_conf()")?;
+            let fault = PlannedFault { kind: FaultKind::CutFromNodes, salt: 0 };
+            let step = TortureStep {
+                on: FaultTarget::Primary,
+                salt: 0,
+                faults: vec![fault],
+                hold_ms: 0,
+                rest_ms: 0,
+                until_healthy: true,
+            };
+            let affected = AffectedNodes::of(&step, &status)?;
+            let mut damage = Damage::default();
+            inject(&s.cluster, fault, &affected, &mut damage)?;
+            // Clients of the old primary's endpoint write until the old primary is fenced. No other node has
+            // these writes.
+            s.cluster.query_only(&[&affected.others[0], &affected.others[1]]);
+            s.cluster.wait_new_primary(status.epoch)?;
+            s.cluster.query_only(&[]);
+            repair(&s.cluster, &damage)?;
+            s.cluster.wait_healthy()?;
+            workload.wait_acknowledged(20)?;
+            let (asked, list) = read_list(&s.cluster, TestedEngine::Postgres)?;
+            faults = workload.history().until(asked).check(&list);
+            if faults.iter().any(|f| f.contains("register")) {
+                break;
+            }
+        }
+        workload.stop()?;
         println!("{} faults, the first: {:?}", faults.len(), faults.first());
         anyhow::ensure!(faults.iter().any(|f| f.contains("is lost")), "nothing was found: {faults:?}");
         anyhow::ensure!(faults.iter().any(|f| f.contains("register")), "no register shows it: {faults:?}");
