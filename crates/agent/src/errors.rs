@@ -36,7 +36,7 @@ pub enum AgentError {
     /// The content of a state file is corrupt.
     #[error(
         "the state file {name} is corrupt: {why}. This node no longer knows its promise: move its state \
-         folder away, keep the data, and let it join again with `trine node replace`"
+         directory away, keep the data, and let it join again with `trine node replace`"
     )]
     Corrupt {
         /// The name of the file.
@@ -117,8 +117,8 @@ pub enum AgentError {
     #[error("{}", match .0 {
         trine_consensus::Membership::Failed(why) if why == trine_transport::REVOKED => why.clone(),
         trine_consensus::Membership::Failed(why) => format!("consensus has stopped: {why}"),
-        _ => "this node has lost its vote (trine node replace). To let it join again, move its state folder \
-              away and start its agent; keep the data".to_owned(),
+        _ => "this node has lost its vote (trine node replace). To let it join again, move its state \
+              directory away and start its agent; keep the data".to_owned(),
     })]
     MembershipLost(trine_consensus::Membership),
     /// The node's folder can't be used because of a restore.

@@ -93,7 +93,7 @@ pub(crate) enum CliCommand {
     /// A cluster of three nodes on this machine
     #[command(subcommand)]
     Local(LocalCommand),
-    /// Create the folders of a real cluster's nodes: configuration, certificates, secrets
+    /// Create the directories of a real cluster's nodes: configuration, certificates, secrets
     Init(InitArgs),
     /// Print a file for cloud-init that launches a group of one, a replica or a node
     UserData(Box<UserDataArgs>),
@@ -234,7 +234,7 @@ pub(crate) enum CliCommand {
     /// Write the manual pages (for packages)
     #[command(hide = true)]
     Man {
-        /// The folder for the pages
+        /// The directory for the pages
         #[arg(long, value_name = "DIR")]
         out: std::path::PathBuf,
     },

@@ -248,7 +248,7 @@ pub(crate) fn cert(args: &CertArgs) -> CliResult {
     }
     create_certificates(&authority, &args.node, &args.addresses, &args.out)?;
     print::line(format!(
-        "Created the certificates of {} in {}.\nNext: copy them to tls/ in the node's folder, and keep the \
+        "Created the certificates of {} in {}.\nNext: copy them to tls/ in the node directory, and keep the \
          file modes. A running agent loads them by itself.",
         args.node,
         args.out.display()
@@ -259,7 +259,7 @@ pub(crate) fn cert(args: &CertArgs) -> CliResult {
 /// The refusal of a folder that must be empty.
 pub(crate) fn already_contains(folder: &Path, entry: &str) -> Failure {
     Failure::wrong_use(format!("{} already contains {entry}; nothing was overwritten", folder.display()))
-        .hint("use a new or an empty folder")
+        .hint("use a new or an empty directory")
 }
 
 fn member_table(spec: &NodeSpec) -> Value {
@@ -294,9 +294,9 @@ fn random_secret() -> String {
 pub(crate) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     let failure = Failure::failed(format!("can't {what} {}: {}", path.display(), error_chain(error)));
     match error.kind() {
-        io::ErrorKind::PermissionDenied => failure.hint("use a folder that this user may write to"),
+        io::ErrorKind::PermissionDenied => failure.hint("use a directory that this user may write to"),
         io::ErrorKind::StorageFull => {
-            failure.hint("the disk is full: free some space, or use a folder on another disk")
+            failure.hint("the disk is full: free some space, or use a directory on another disk")
         }
         _ => failure,
     }

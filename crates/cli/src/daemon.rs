@@ -255,7 +255,7 @@ pub(crate) fn check_new_seed(config: &Config) -> CliResult {
         let message =
             format!("{} is not the seed node: only the seed node can get the first copy", config.node);
         return Err(Failure::wrong_use(message)
-            .hint("use the configuration of the node whose folder contains the file seed"));
+            .hint("use the configuration of the node whose directory contains the file seed"));
     }
     if create::list_entries(&config.state_dir())?.iter().any(|name| name != trine_config::SPECIFICATION_FILE)
     {
@@ -299,7 +299,7 @@ pub(crate) async fn adopt_into(config: &Config, data: &Path) -> CliResult {
         && place.canonicalize().is_ok_and(|at| resolved.starts_with(at))
     {
         return Err(Failure::wrong_use(format!("{} must be empty before an adoption", place.display()))
-            .hint("make it a link to an empty folder beside the data, on the same disk"));
+            .hint("make it a link to an empty directory beside the data, on the same disk"));
     }
     adopt_rules(config, &data)?;
     trine_agent::disks::settle_for_new_copy(config)?;

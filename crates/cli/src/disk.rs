@@ -98,7 +98,7 @@ fn accept(args: &AcceptDiskArgs) -> CliResult {
     }
     if role == DiskRole::State && args.at.is_some() {
         return Err(Failure::wrong_use(
-            "--at is for data and log: mount or link the disk at the folder state",
+            "--at is for data and log: mount or link the disk at the directory state",
         ));
     }
     let config = node_config(&args.target)?;
@@ -157,7 +157,7 @@ fn check_safe(
     } else if works {
         format!("the present {} disk can still be read, and the node would give it up", args.role)
     } else if is_unmounted && !args.plain && args.at.is_none() {
-        format!("no disk is mounted at {shown}, so the files would be on the disk of the node's folder")
+        format!("no disk is mounted at {shown}, so the files would be on the disk of the node directory")
     } else {
         return Ok(());
     };

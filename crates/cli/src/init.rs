@@ -54,7 +54,8 @@ pub(crate) async fn init(args: &InitArgs) -> CliResult {
         }
     } else {
         print::line(
-            "  copy each folder to the same path on its machine (or use --node-dir), and keep the file modes",
+            "  copy each directory to the same path on its machine (or use --node-dir), and keep the file \
+             modes",
         );
     }
     last_steps(&plan, &out).into_iter().for_each(print::line);

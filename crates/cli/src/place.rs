@@ -49,8 +49,10 @@ impl Place {
         if let (Self::Node(node), Some(dir)) = (&place, dir)
             && node.dir.canonicalize().ok() != dir.canonicalize().ok()
         {
-            let message = format!("{} is for the folder {}", node.file.display(), node.dir.display());
-            return Err(Failure::wrong_use(message).hint("run the command on the node, with its own folder"));
+            let message = format!("{} is for the directory {}", node.file.display(), node.dir.display());
+            return Err(
+                Failure::wrong_use(message).hint("run the command on the node, with its own directory")
+            );
         }
         let addresses = api_address::from_variable();
         if config.is_none() && dir.is_none() && !addresses.is_empty() {
@@ -76,7 +78,7 @@ impl Place {
     }
 }
 
-const FLAGS_HINT: &str = "use --config with a node's trine.toml, or --dir with a local cluster's folder";
+const FLAGS_HINT: &str = "use --config with a node's trine.toml, or --dir with a local cluster's directory";
 
 pub(crate) fn no_cluster() -> Failure {
     Failure::wrong_use(format!("no cluster is given, and this machine has no {OWN_CONFIG}")).hint(FLAGS_HINT)

@@ -209,7 +209,7 @@ pub(crate) async fn prepare(args: &PrepareArgs) -> CliResult {
     }
     let state = match (config.seed_marker().exists(), is_complete) {
         (true, _) => "founds the cluster",
-        (false, true) => "goes on with its folder",
+        (false, true) => "goes on with its directory",
         (false, false) => "is empty, and joins when a majority of the other nodes runs",
     };
     print::line(format!("{} {state}", config.node));

@@ -32,7 +32,7 @@ pub(crate) async fn status(args: &args::StatusArgs) -> CliResult {
     let dir = args.target.dir.as_deref().or(is_own.then_some(crate::args::OWN_DIR.as_ref()));
     if let Some(dir) = dir.filter(|dir| crate::replica::is_alone_in(dir)) {
         if args.watch {
-            return Err(Failure::wrong_use("--watch is for a cluster, not for the folder of a replica"));
+            return Err(Failure::wrong_use("--watch is for a cluster, not for the directory of a replica"));
         }
         return crate::replica::status(dir, args.target.json);
     }

@@ -121,7 +121,7 @@ fn check_stores(args: &UserDataArgs) -> CliResult {
     )?;
     let (store, backup) = (place_of(store), args.backup_store.as_deref().map(place_of));
     for place in backup.iter().chain([&store]).filter(|place| place.starts_with('/')) {
-        let message = format!("{place} would be lost with the machine: use a folder below --mount-path");
+        let message = format!("{place} would be lost with the machine: use a directory below --mount-path");
         require(Path::new(place).starts_with(mount) && !place.contains("/.."), &message)?;
     }
     let overlaps =
@@ -204,8 +204,8 @@ fn check_settings(args: &UserDataArgs, mut overrides: Table) -> CliResult {
     let Some(volume) = plan.configs().find_map(|config| config.volume.as_ref()) else { return Ok(()) };
     let database = &volume.database;
     if database.has_image() {
-        let text =
-            "set database.data_path to the folder in which the image keeps its data: only that is replicated";
+        let text = "set database.data_path to the directory in which the image keeps its data: only that is \
+                    replicated";
         return require(database.names_volume(), text);
     }
     if volume.preset.is_none() && args.packages.is_empty() && args.prepare.is_none() {

@@ -114,7 +114,7 @@ async fn dissolve(folder: &CloneFolder, mount_point: &Path) -> Result<(), CloneE
         tracing::warn!(error = error_chain(&error), "the clone's hold stays");
     }
     folder.dissolve(mount_point)?;
-    tracing::info!(data = %mount_point.display(), "the clone's data is an ordinary folder now");
+    tracing::info!(data = %mount_point.display(), "the clone's data is an ordinary directory now");
     Ok(())
 }
 

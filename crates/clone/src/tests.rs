@@ -161,7 +161,7 @@ async fn a_read_waits_for_an_outage_and_fails_for_damage() {
 
     fs::rename(&store, &away).unwrap();
     let come_back = async {
-        while !fetcher.progress().problem.unwrap().contains("lacks this cluster's folder") {
+        while !fetcher.progress().problem.unwrap().contains("lacks this cluster's directory") {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         fs::rename(&away, &store).unwrap();

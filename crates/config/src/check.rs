@@ -86,7 +86,7 @@ impl Fields<'_> {
         let length = dir.as_os_str().len();
         if length > MAX_DIR_LENGTH {
             let allowed = format!(
-                "is {length} bytes long; use at most {MAX_DIR_LENGTH}: this folder contains Unix sockets, \
+                "is {length} bytes long; use at most {MAX_DIR_LENGTH}: this directory contains Unix sockets, \
                  and their paths must be short"
             );
             return Err(self.refuse("dir", allowed));

@@ -76,9 +76,8 @@ impl Fields<'_> {
         let url = self.get::<String>("store.url")?.parse::<StoreUrl>();
         let url = url.map_err(|why| self.refuse("store.url", why.to_string()))?;
         if url.directory().is_some_and(|path| path.starts_with(dir)) {
-            return Err(
-                self.refuse("store.url", "is in the node's own folder: use storage that outlives the nodes")
-            );
+            return Err(self
+                .refuse("store.url", "is in the node's own directory: use storage that outlives the nodes"));
         }
         Ok(Some(StoreConfig {
             url,

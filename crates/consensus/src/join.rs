@@ -85,8 +85,8 @@ impl JoinTask {
                     warn!(
                         "the nodes that answer belong to another consensus group than this node. If an \
                          operator has continued the cluster without this node, this node joins them in a \
-                         moment. If not, one of them has created a second cluster: stop the agents that \
-                         were started last, move their state folders away, and start these agents again"
+                         moment. If not, one of them has created a second cluster: stop the agents that were \
+                         started last, move their state directories away, and start these agents again"
                     );
                 }
                 Some(JoinResponse::OtherGroup | JoinResponse::NotYet) | None => {}

@@ -257,7 +257,7 @@ pub(crate) fn add_hint(said: &str) -> String {
     const HINTS: [(&str, &str); 9] = [
         ("already allocated", "; another program uses the port: stop that program, or change ports.database"),
         ("already in use", "; another program uses it: stop that program, or change ports.database"),
-        ("bind source path does not exist", "; make that folder, or correct database.mounts"),
+        ("bind source path does not exist", "; make that directory, or correct database.mounts"),
         ("executable file not found", "; correct database.args"),
         ("no such file or directory", "; correct database.args"),
         ("network", "; make the network, or correct database.network"),

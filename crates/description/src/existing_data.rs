@@ -60,7 +60,7 @@ impl DatabaseSpec {
         if data.renamed.is_none() && one_of.iter().all(|name| length(name).is_none()) {
             let missing = format!("it has no {}, which the preset {name} reads", one_of.join(" or "));
             if self.starts_as_preset(name) {
-                return Err(format!("{missing}: name the database's own folder, or rename its files"));
+                return Err(format!("{missing}: name the database's own directory, or rename its files"));
             }
             data.notes.push(format!("{missing}: check that [database] leads to the data"));
         }

@@ -236,7 +236,7 @@ impl DatabaseSpec {
         let placeholders = &self.placeholders;
         for folder in [&placeholders.run, &placeholders.log] {
             let parent = folder.parent().unwrap_or(&placeholders.dir);
-            fs::create_dir_all(parent).map_err(EngineError::io("make the folder", parent))?;
+            fs::create_dir_all(parent).map_err(EngineError::io("create the directory", parent))?;
             self.account.allow_traversal(parent)?;
         }
         if self.account.is_other() {
@@ -293,7 +293,7 @@ impl DatabaseSpec {
         // In a container this is /tmp, for all users of the image. The folder above keeps others out.
         let folder = private.join("tmp");
         safe_fs::make_folder(&folder, 0o1777, self.account.owner())
-            .map_err(EngineError::io("make the folder", &folder))?;
+            .map_err(EngineError::io("create the directory", &folder))?;
         temp_folder::link(run, "tmp", Some(&folder))
     }
 

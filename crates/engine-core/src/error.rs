@@ -63,8 +63,8 @@ pub enum EngineError {
     },
     /// The place of the node's copy has files that trine has not made. They must not be deleted.
     #[error(
-        "the folder {} is not a copy that trine has made: {why}. trine does not delete this folder: move it \
-         out of the node's directory, and trine makes a new copy",
+        "the directory {} is not a copy that trine has made: {why}. trine does not delete this directory: \
+         move it out of the node's directory, and trine makes a new copy",
         path.display()
     )]
     ForeignData {

@@ -45,8 +45,8 @@ impl MysqlBinaries {
         let Some(server) = folders.iter().map(|f| f.join(name)).find(|p| p.is_file()) else {
             let looked: Vec<String> = folders.iter().map(|f| f.display().to_string()).collect();
             return Err(EngineError::NoBinaries(format!(
-                "{name} was not found in {}: install {product} (the package {package}), or set its folder in \
-                 engine.bin_dir",
+                "{name} was not found in {}: install {product} (the package {package}), or set its directory \
+                 in engine.bin_dir",
                 looked.join(", ")
             )));
         };

@@ -15,7 +15,7 @@ use super::paths::MysqlPaths;
 /// The settings that are [owned](SettingRules::owned) in both dialects.
 const OWNED_IN_BOTH: &[(&str, &str)] = &[
     ("server_id", "the cluster numbers its nodes"),
-    ("datadir", "it is a path in the node's folder"),
+    ("datadir", "it is a path in the node directory"),
     ("socket", "the agent and the endpoints use their own sockets"),
     ("port", "[ports] in trine.toml decides"),
     ("bind_address", "clients and standbys connect through the agent"),
@@ -46,10 +46,10 @@ const OWNED_IN_BOTH: &[(&str, &str)] = &[
         "require_secure_transport",
         "clients reach the database over a unix socket, even if they use TLS to the endpoint",
     ),
-    ("tmpdir", "it is a path in the node's folder"),
-    ("innodb_data_home_dir", "a copy must be in one folder"),
-    ("innodb_log_group_home_dir", "a copy must be in one folder"),
-    ("innodb_undo_directory", "a copy must be in one folder"),
+    ("tmpdir", "it is a path in the node directory"),
+    ("innodb_data_home_dir", "a copy must be in one directory"),
+    ("innodb_log_group_home_dir", "a copy must be in one directory"),
+    ("innodb_undo_directory", "a copy must be in one directory"),
     ("log_bin_index", "the agent manages the log's files"),
     ("relay_log_index", "the agent manages the log's files"),
     ("relay_log_info_file", "the agent manages the log's files"),
@@ -258,7 +258,7 @@ mod tests {
             let said = check(dialect, &BTreeMap::from([(key.to_owned(), "/far".to_owned())]))
                 .unwrap_err()
                 .to_string();
-            assert!(said.contains(key) && said.contains("in one folder"), "{said}");
+            assert!(said.contains(key) && said.contains("in one directory"), "{said}");
         }
     }
 

@@ -39,13 +39,13 @@ impl PgBinaries {
             Some(wanted) => found.into_iter().find(|b| b.major == wanted).ok_or_else(|| {
                 EngineError::NoBinaries(format!(
                     "the data is from PostgreSQL {wanted}, but the programs of this version were not found \
-                     (found: {seen}): install PostgreSQL {wanted}, or set its folder in engine.bin_dir"
+                     (found: {seen}): install PostgreSQL {wanted}, or set its directory in engine.bin_dir"
                 ))
             }),
             None => found.into_iter().find(|b| b.major >= OLDEST_MAJOR).ok_or_else(|| {
                 EngineError::NoBinaries(format!(
                     "PostgreSQL {OLDEST_MAJOR} or later was not found in /usr/lib/postgresql/*/bin, \
-                     /usr/pgsql-*/bin and PATH (found: {seen}): install it, or set its folder in \
+                     /usr/pgsql-*/bin and PATH (found: {seen}): install it, or set its directory in \
                      engine.bin_dir"
                 ))
             }),

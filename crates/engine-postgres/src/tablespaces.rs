@@ -104,7 +104,7 @@ impl Postgres {
 
     fn new_tablespace_folder(&self) -> Result<PathBuf, EngineError> {
         let spaces = &self.paths.tablespaces;
-        fs::create_dir_all(spaces).map_err(EngineError::io("make the folder", spaces))?;
+        fs::create_dir_all(spaces).map_err(EngineError::io("create the directory", spaces))?;
         self.account.allow_traversal(spaces)?;
         let folder = spaces.join(self.clock.wall().as_nanos().to_string());
         self.account.make_dir(&folder)?;
@@ -159,10 +159,10 @@ impl Postgres {
     pub(super) fn tablespace_findings(&self) -> Result<Option<Finding>, EngineError> {
         let outside = links(&self.paths.data)?.into_iter().filter(|to| !to.starts_with(&self.paths.dir));
         Ok(Finding::note(
-            "tablespaces outside the node's folder",
+            "tablespaces outside the node directory",
             outside.map(|to| to.display().to_string()).collect(),
-            "A new copy of a node has them in the node's folder spaces/, not at this path.",
-            "make sure that each node's folder has space for them, or mount a disk at spaces/.",
+            "A new copy of a node has them in the node's directory spaces/, not at this path.",
+            "make sure that each node's directory has space for them, or mount a disk at spaces/.",
         ))
     }
 }

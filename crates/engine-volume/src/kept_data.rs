@@ -60,7 +60,7 @@ impl EngineState {
         found: &DivergedLog,
         folder: &Path,
     ) -> Result<(), EngineError> {
-        safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("make the folder", folder))?;
+        safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("create the directory", folder))?;
         let (volume, from, to) = (volume.clone(), found.fork.end, folder.to_owned());
         let exported = blocking(move || volume.export_changes(from, &to)).await;
         exported.map_err(|error| self.copy_error(error, "save the end of the log"))?;
@@ -113,7 +113,8 @@ impl EngineState {
 
 /// Moves the files of the old copy to `data/` in this folder, with their real names.
 fn keep_files(paths: &Paths, settings: VolumeSettings, folder: &Path) -> Result<(), EngineError> {
-    let disk = DirectoryStorage::open(&paths.old).map_err(EngineError::io("open the folder", &paths.old))?;
+    let disk =
+        DirectoryStorage::open(&paths.old).map_err(EngineError::io("open the directory", &paths.old))?;
     let old = Volume::open(Arc::new(disk), settings).map_err(EngineError::volume("open the old copy"))?;
     // A crash leaves nothing of the files, because they are in the folder of the old copy until the end.
     let files = paths.old.join("data");
@@ -133,7 +134,7 @@ fn keep_files(paths: &Paths, settings: VolumeSettings, folder: &Path) -> Result<
         return Ok(());
     }
     sync_file_system(&files)?;
-    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("make the folder", folder))?;
+    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("create the directory", folder))?;
     let to = folder.join("data");
     remove_tree(&to)?;
     fs::rename(&files, &to).map_err(EngineError::io("move the old copy's files to", &to))?;

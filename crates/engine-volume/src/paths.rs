@@ -56,7 +56,7 @@ impl Paths {
             log_disk: trine_platform::log_disk(dir),
         };
         for folder in [&this.data, &below("run"), &below("log")] {
-            fs::create_dir_all(folder).map_err(EngineError::io("make the folder", folder))?;
+            fs::create_dir_all(folder).map_err(EngineError::io("create the directory", folder))?;
         }
         Ok(this)
     }

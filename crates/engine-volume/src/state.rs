@@ -109,7 +109,7 @@ impl EngineState {
     }
 
     pub(super) fn open_storage(&self, folder: &Path) -> Result<DirectoryStorage, EngineError> {
-        DirectoryStorage::open(folder).map_err(EngineError::io("open the folder", folder))
+        DirectoryStorage::open(folder).map_err(EngineError::io("open the directory", folder))
     }
 
     pub(super) async fn attach(&self) -> Result<ProcessState, EngineError> {

@@ -201,7 +201,7 @@ metrics! {
     }
     "Probes" {
         probe_disk_seconds: Histogram[what] kept
-            "The time of a small write to the disk of a folder of the node";
+            "The time of a small write to the disk of a directory of the node";
         probe_database_seconds: Histogram[kind] kept (if "the node has probed the writer endpoint")
             "The time of a successful probe of the availability: a connection, a login, and a `commit` on \
              PostgreSQL or a `read` on other databases";
@@ -222,7 +222,7 @@ metrics! {
         memory_size_bytes: Gauge[] "The size of the memory";
         memory_available_bytes: Gauge[] kept "The memory that programs can still get";
         swap_used_bytes: Gauge[] kept "The memory that was moved to the disk";
-        filesystem_size_bytes: Gauge[what] "The size of the file system of a folder of the node";
+        filesystem_size_bytes: Gauge[what] "The size of the file system of a directory of the node";
         filesystem_free_bytes: Gauge[what] kept "The free space in this file system";
         filesystem_files_free: Gauge[what] (if "the file system has a limit")
             "The number of files that can still be created there";

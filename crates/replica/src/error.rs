@@ -39,7 +39,7 @@ pub enum ReplicaError {
     #[error("another replica runs in {}: stop it, or use another --dir", .0.display())]
     FolderInUse(PathBuf),
     /// The folder is not safe to use.
-    #[error("{} can't be the folder of a replica: {why}", path.display())]
+    #[error("{} can't be the directory of a replica: {why}", path.display())]
     ForeignFolder {
         /// The folder.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum ReplicaError {
     AccessChanged,
     /// The cluster ships its log into another folder of the store now.
     #[error(
-        "the log in the store's folder {old}/ has ended: after a restore in place or a failover with data \
+        "the log in the store's directory {old}/ has ended: after a restore in place or a failover with data \
          loss, the cluster ships to {new}/. Start the replica again: it then makes a new copy"
     )]
     SeriesEnded {

@@ -145,7 +145,7 @@ fn create_own_folder(path: &Path) -> Result<(), ReplicaError> {
     }
     let found = fs::metadata(path).map_err(ReplicaError::file("read", path))?;
     if found.uid() != geteuid().as_raw() || found.mode() & 0o022 != 0 {
-        let why = "another user can write to it. Use a folder that only this user can change";
+        let why = "another user can write to it. Use a directory that only this user can change";
         return Err(ReplicaError::ForeignFolder { path: path.to_owned(), why });
     }
     Ok(())

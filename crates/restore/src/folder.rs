@@ -52,7 +52,7 @@ impl RestoreFolder {
 
     /// Creates the folder, or takes over what an interrupted restore has left.
     pub fn open(path: &Path) -> RestoreResult<Self> {
-        Self::try_open(path).map_err(|e| RestoreError::file("use the folder", path, e))
+        Self::try_open(path).map_err(|e| RestoreError::file("use the directory", path, e))
     }
 
     fn try_open(path: &Path) -> io::Result<Self> {

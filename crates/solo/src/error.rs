@@ -77,7 +77,7 @@ pub enum SoloError {
     /// The disk was used with a store that is not there.
     #[error(
         "{} belongs to a database that this store does not have: check --store and --cluster, and mount the \
-         store. To begin anew, move this folder away",
+         store. To begin anew, move this directory away",
         .0.display()
     )]
     OtherStore(PathBuf),
@@ -102,7 +102,7 @@ pub enum SoloError {
     /// The instance has stopped, and the store is not known to restore its whole log.
     #[error(
         "the instance has stopped, but the store may be unable to restore its last commits: start it again \
-         with the folder {} before another instance takes over",
+         with the directory {} before another instance takes over",
         .0.display()
     )]
     NotShipped(PathBuf),

@@ -193,7 +193,7 @@ impl Descriptor {
             read => read.map_err(StoreError::bucket("read", &name))?,
         };
         let descriptor = serde_json::from_slice::<Self>(&text).ok().filter(|found| found.series == series);
-        descriptor.map(Some).ok_or_else(|| StoreError::damaged(&name, "it does not describe this folder"))
+        descriptor.map(Some).ok_or_else(|| StoreError::damaged(&name, "it does not describe this directory"))
     }
 
     /// Creates the descriptor, unless another node is faster.
@@ -285,7 +285,7 @@ async fn check_sample(bucket: &dyn Bucket, folder: &str) -> Result<(), StoreErro
 
 /// The folders of a storage, without those of its file system, such as `lost+found` and `.snapshot`.
 async fn top_folders(bucket: &dyn Bucket) -> Result<Vec<String>, StoreError> {
-    let mut folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the folders"))?;
+    let mut folders = bucket.top_folders().await.map_err(StoreError::bucket("list", "the directories"))?;
     folders.retain(|folder| folder != "lost+found" && !folder.starts_with('.'));
     Ok(folders)
 }

@@ -51,17 +51,17 @@ pub enum StoreError {
         is_ahead: bool,
     },
     /// The storage has only the objects of another program.
-    #[error("the store has files of another program, such as {0:?}: give trine an empty folder or prefix")]
+    #[error("the store has files of another program, such as {0:?}: give trine an empty directory or prefix")]
     OtherProgram(String),
     /// There is no descriptor.
     #[error(
-        "the store lacks this cluster's folder {0}: mount the store or put it back. To begin anew, use \
+        "the store lacks this cluster's directory {0}: mount the store or put it back. To begin anew, use \
          another store.url"
     )]
     NoSeries(String),
     /// A folder has objects of a series, but no descriptor.
     #[error(
-        "the folder {0} in the store has objects, but no store.json: complete `trine store copy`, or put \
+        "the directory {0} in the store has objects, but no store.json: complete `trine store copy`, or put \
          this file back"
     )]
     NoDescriptor(String),
@@ -175,12 +175,12 @@ pub enum StoreError {
     Encode(String),
     /// The storage lacks this folder of a group of one.
     #[error(
-        "the store has no folder {0}/: mount the store, and check --store and --cluster. For a new, empty \
+        "the store has no directory {0}/: mount the store, and check --store and --cluster. For a new, empty \
          database, run `trine store init` with a key file that does not exist yet"
     )]
     NoPlace(String),
     /// The keys are bound to another place.
-    #[error("the key file is bound to the folder {series}/, {why}")]
+    #[error("the key file is bound to the directory {series}/, {why}")]
     OtherPlace {
         /// The series that the keys are bound to.
         series: String,
@@ -191,7 +191,7 @@ pub enum StoreError {
     #[error("trine's backups are further down: add /{0} to the path of the store's URL")]
     UrlTooShort(String),
     /// The URL ends within a store. The text is the name of the series.
-    #[error("this is the folder of one cluster, not the store: remove /{0} from the store's URL")]
+    #[error("this is the directory of one cluster, not the store: remove /{0} from the store's URL")]
     UrlTooLong(String),
 }
 

@@ -471,7 +471,7 @@ fn only_store_init_leads_to_an_empty_database() {
         init("shop", 3)?;
         fs::rename(key.with_extension("away"), &key)?;
         fs::write(&key, unbound)?;
-        refuses("typo", "no folder solo-typo/")?;
+        refuses("typo", "no directory solo-typo/")?;
         let mut instance = group.start_with("n1", &["--cluster", "shop"])?;
         group.wait_serving("n1")?;
         group.stop(&mut instance)?;

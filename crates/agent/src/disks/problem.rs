@@ -51,7 +51,7 @@ impl fmt::Display for DiskProblem {
                 write!(f, "{path} is not this node's {role} disk ({what}): mount the right one")
             }
             DiskFault::Unmovable(why) => {
-                return write!(f, "the files in {path} must move into a folder on that disk, but {why}");
+                return write!(f, "the files in {path} must move into a directory on that disk, but {why}");
             }
             DiskFault::Io(error) => {
                 let error = strip_os_error_codes(&error.to_string());

@@ -94,13 +94,13 @@ pub(crate) fn layout_findings(config: &Config) -> Vec<Finding> {
         "the agent's state shares a disk with the database",
         [&data, &log].into_iter().filter(shares).map(shown).collect(),
         "If that disk fails, the node loses its vote with it, and a new volume alone can't bring it back.",
-        "stop the node, and move its folder state to another disk (docs/disks.md).",
+        "stop the node, and move its directory state to another disk (docs/disks.md).",
     );
     let unused = Finding::note(
         "the place of the log disk is not in use",
         (log.known().is_none() && log.path().exists()).then(|| shown(&log)).into_iter().collect(),
         "The agent takes it only at a start, and only if it is empty.",
-        "put an empty disk there and restart the agent, or give the folder another name.",
+        "put an empty disk there and restart the agent, or give the directory another name.",
     );
     shared.into_iter().chain(unused).collect()
 }

@@ -96,7 +96,7 @@ pub(crate) fn cancel_catch_up(node: &Failover) {
 
 fn catching_up(node: &Failover) -> ApiError {
     ApiError::not_yet(format!(
-        "{} makes a new copy from the store. Its old copy stays, in before-failover-NUMBER in its folder",
+        "{} makes a new copy from the store. Its old copy stays, in before-failover-NUMBER in its directory",
         node.me()
     ))
 }

@@ -35,7 +35,7 @@ For three machines, on the first of them:
   trine restore --from URL --key-file store.key --out DIR \\
     --node n1=IP1,zone=a --node n2=IP2,zone=b --node n3=IP3,zone=c
 
-Into the folders that `trine init` has created, on the first node, before its agent starts:
+Into the directories that `trine init` has created, on the first node, before its agent starts:
   trine restore --from URL --key-file store.key
 
 With --in-place, the cluster itself goes back. It keeps its addresses, its certificates, and the passwords \
@@ -80,7 +80,7 @@ pub(crate) enum BackupCommand {
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("store").args(["dir", "config", "from"])))]
 pub(crate) struct StoreArgs {
-    /// The folder of a local cluster, or of a node
+    /// The directory of a local cluster, or of a node
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// A node's configuration [default: /var/lib/trine/trine.toml]
@@ -92,7 +92,7 @@ pub(crate) struct StoreArgs {
     /// The cluster's store.key
     #[arg(long, value_name = "FILE", requires = "from")]
     pub(crate) key_file: Option<PathBuf>,
-    /// The cluster's name, or its folder in the store, if the key opens several
+    /// The cluster's name, or its directory in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// Print one JSON object
@@ -102,7 +102,7 @@ pub(crate) struct StoreArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyBackupArgs {
-    /// Restore the newest state into a scratch folder of the node, start it, and check it
+    /// Restore the newest state into a scratch directory of the node, start it, and check it
     #[arg(long, conflicts_with = "from")]
     pub(crate) deep: bool,
     /// The agent runs the command: end with the agent, and leave the processor to the database
@@ -144,27 +144,27 @@ pub(crate) struct RestoreArgs {
     /// The old cluster's store.key
     #[arg(long, value_name = "FILE", requires = "from")]
     pub(crate) key_file: Option<PathBuf>,
-    /// The old cluster's name, or its folder in the store, if the key opens several
+    /// The old cluster's name, or its directory in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or position:3:57),
     /// name:BACKUP, or event:NUMBER for the time just before an event [default for a new cluster: latest]
     #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
     pub(crate) to: Option<RestoreTo>,
-    /// For event:NUMBER: the folder of a node of the old cluster [default: the node itself]
+    /// For event:NUMBER: the directory of a node of the old cluster [default: the node itself]
     #[arg(long, value_name = "DIR")]
     pub(crate) events_in: Option<PathBuf>,
-    /// Create and start a local cluster in this new folder. With --in-place: the local cluster's folder
+    /// Create and start a local cluster in this new directory. With --in-place: the local cluster's directory
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
-    /// Create the folders of a new cluster in this new folder, as `trine init` does. This machine gets the
-    /// data, and is the first node that may lead
+    /// Create the directories of a new cluster in this new directory, as `trine init` does. This machine gets
+    /// the data, and is the first node that may lead
     #[arg(long, value_name = "DIR", requires = "nodes", conflicts_with_all = ["config", "in_place"])]
     pub(crate) out: Option<PathBuf>,
     /// With --out, a node: NAME=ADDRESS,zone=ZONE[,priority=N][,voter=false]; repeat it for each node
     #[arg(long = "node", value_name = "NODE", requires = "out", conflicts_with_all = ["dir", "config"])]
     pub(crate) nodes: Vec<NodeSpec>,
-    /// With --out: where each node's folder is on its machine [default: the same path as here]
+    /// With --out: where each node's directory is on its machine [default: the same path as here]
     #[arg(long, value_name = "PATH", requires = "out", conflicts_with_all = ["dir", "config"])]
     pub(crate) node_dir: Option<PathBuf>,
     /// One setting of the new cluster's trine.toml; may be repeated
@@ -177,7 +177,7 @@ pub(crate) struct RestoreArgs {
     /// --in-place [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Take unchanged blocks from this old copy, which is only read: a node's folder data, or volume
+    /// Take unchanged blocks from this old copy, which is only read: a node's directory data, or volume
     #[arg(long, value_name = "DIR", conflicts_with = "in_place")]
     pub(crate) delta: Option<PathBuf>,
     /// Take the place of the old cluster with this name: through the store, stop its writes if it still runs

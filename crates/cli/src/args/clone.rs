@@ -30,7 +30,7 @@ Remove a clone with `trine local down --dir DIR --wipe`, which also removes its 
 pub(crate) struct CloneArgs {
     #[command(subcommand)]
     pub(crate) command: Option<CloneCommand>,
-    /// The parent: a local cluster's folder, or a node's trine.toml [default: this machine's node]
+    /// The parent: a local cluster's directory, or a node's trine.toml [default: this machine's node]
     #[arg(long, value_name = "PATH")]
     pub(crate) of: Option<PathBuf>,
     /// The parent's store: file:///PATH, s3://BUCKET/PREFIX, az://… or gs://…
@@ -39,16 +39,16 @@ pub(crate) struct CloneArgs {
     /// The parent's store.key
     #[arg(long, value_name = "FILE", requires = "from")]
     pub(crate) key_file: Option<PathBuf>,
-    /// The parent's name, or its folder in the store, if the key opens several
+    /// The parent's name, or its directory in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// latest, a time, a position, name:BACKUP or event:NUMBER, as for `trine restore` [default: latest]
     #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
     pub(crate) to: Option<RestoreTo>,
-    /// For event:NUMBER: the folder of a node of the parent [default with --of: the parent's node]
+    /// For event:NUMBER: the directory of a node of the parent [default with --of: the parent's node]
     #[arg(long, value_name = "DIR")]
     pub(crate) events_in: Option<PathBuf>,
-    /// The new folder of the clone
+    /// The new directory of the clone
     #[arg(long, required = true)]
     pub(crate) dir: Option<PathBuf>,
     /// One setting of the clone's trine.toml; may be repeated
@@ -76,7 +76,7 @@ pub(crate) enum CloneCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct CloneStatusArgs {
-    /// The clone's folder
+    /// The clone's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
     /// Print one JSON object
@@ -86,7 +86,7 @@ pub(crate) struct CloneStatusArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CloneFilesArgs {
-    /// The node's folder
+    /// The node directory
     pub(crate) node_dir: PathBuf,
     /// The mount point
     pub(crate) at: PathBuf,

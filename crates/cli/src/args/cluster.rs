@@ -12,7 +12,7 @@ pub(crate) const OWN_CONFIG: &str = "/var/lib/trine/trine.toml";
 /// Which cluster.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct ClusterArgs {
-    /// A local cluster's folder, or that of a node or a group of one
+    /// A local cluster's directory, or that of a node or a group of one
     #[arg(long, conflicts_with_all = ["config", "api", "token_file", "ca"])]
     pub(crate) dir: Option<PathBuf>,
     /// A node's configuration [default: /var/lib/trine/trine.toml]

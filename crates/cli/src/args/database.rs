@@ -18,7 +18,7 @@ MariaDB and MySQL: statements for the binary log of the server that wrote the du
 its accounts (the database mysql). By default, MySQL's dumps switch the binary log off: restored by hand, \
 the data would be on one node only. Each line that is left out is named.
 
-PostgreSQL: SQL goes through psql, other formats (pg_dump -Fc, -Ft, or a folder of -Fd) through pg_restore.
+PostgreSQL: SQL goes through psql, other formats (pg_dump -Fc, -Ft, or a directory of -Fd) through pg_restore.
 
 Exit 1: there was an error. The command ends at the first error, and names its line. Everything before this \
 line was restored.";
@@ -27,7 +27,7 @@ line was restored.";
 pub(crate) struct ImportArgs {
     /// The dump; -: read it from stdin
     pub(crate) file: PathBuf,
-    /// The folder of a local cluster, or of a node
+    /// The directory of a local cluster, or of a node
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// The trine.toml of this machine's node, which must be the primary [default: /var/lib/trine/trine.toml]
@@ -50,8 +50,8 @@ pub(crate) struct ExamineArgs {
     /// The server: postgresql://USER@HOST:PORT or mysql://USER@HOST:PORT. A password can be in the URL, in
     /// PGPASSWORD or in MYSQL_PWD
     pub(crate) url: String,
-    /// The folder of the database's programs that the cluster will use [default: found by trine]
-    #[arg(long, value_name = "FOLDER")]
+    /// The directory of the database's programs that the cluster will use [default: found by trine]
+    #[arg(long, value_name = "DIR")]
     pub(crate) bin_dir: Option<PathBuf>,
     /// With PostgreSQL: examine it for subscriptions, even if streaming would do
     #[arg(long)]
@@ -80,7 +80,7 @@ pub(crate) struct SqlArgs {
     /// The trine.toml of this machine's node [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// The folder of a local cluster, or of a node
+    /// The directory of a local cluster, or of a node
     #[arg(long, conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// The node of the local cluster [default: the primary]

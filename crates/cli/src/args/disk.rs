@@ -19,7 +19,7 @@ pub(crate) struct DiskNodeArgs {
     /// The node's configuration
     #[arg(long, value_name = "FILE", default_value = super::cluster::OWN_CONFIG)]
     pub(crate) config: PathBuf,
-    /// The folder of a local cluster, a group of one, or a read replica
+    /// The directory of a local cluster, a group of one, or a read replica
     #[arg(long, value_name = "DIR", conflicts_with = "config")]
     pub(crate) dir: Option<PathBuf>,
     /// The node of the local cluster
@@ -37,7 +37,7 @@ pub(crate) struct AcceptDiskArgs {
     /// Where the new data or log disk is, if not where the old one was
     #[arg(long, value_name = "DIR")]
     pub(crate) at: Option<PathBuf>,
-    /// Use no disk of its own any more, but the node's folder
+    /// Use no disk of its own any more, but the node directory
     #[arg(long, conflicts_with = "at")]
     pub(crate) plain: bool,
     /// Also if the new place has files of this node, or the old disk still works

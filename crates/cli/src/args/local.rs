@@ -21,7 +21,7 @@ pub(crate) enum LocalCommand {
     Scale(ScaleArgs),
     /// Start one read replica (the hook `up` of the autoscaling)
     StartReplica(LocalReplicaArgs),
-    /// Drain and stop one read replica, and delete its folder (the hook `down` of the autoscaling)
+    /// Drain and stop one read replica, and delete its directory (the hook `down` of the autoscaling)
     RemoveReplica(LocalReplicaArgs),
 }
 
@@ -30,7 +30,7 @@ pub(crate) struct ScaleArgs {
     /// The number of read replicas, from 0 to 15
     #[arg(value_parser = clap::value_parser!(u8).range(0..=15))]
     pub(crate) count: u8,
-    /// The cluster's folder
+    /// The cluster's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
     /// How long to wait until the replicas serve, in seconds or with a unit (5m)
@@ -43,14 +43,14 @@ pub(crate) struct LocalReplicaArgs {
     /// The replica's name [default: the variable TRINE_REPLICA]
     #[arg(value_parser = value::node)]
     pub(crate) name: Option<NodeName>,
-    /// The cluster's folder
+    /// The cluster's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct UpArgs {
-    /// The cluster's folder
+    /// The cluster's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis) [default:
@@ -70,7 +70,7 @@ pub(crate) struct UpArgs {
     #[arg(long, value_name = "KEY")]
     pub(crate) unset: Vec<String>,
     /// Use this data directory as the first copy. Shut its database down cleanly first. The data directory is
-    /// moved into the cluster's folder; for a volume, it is copied
+    /// moved into the cluster's directory; for a volume, it is copied
     #[arg(long, value_name = "DIR")]
     pub(crate) adopt: Option<PathBuf>,
     /// How long to wait until the cluster is healthy, in seconds or with a unit (5m)
@@ -86,10 +86,10 @@ pub(crate) struct UpArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct DownArgs {
-    /// The cluster's folder
+    /// The cluster's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
-    /// Delete the folder as well, with all data
+    /// Delete the directory as well, with all data
     #[arg(long)]
     pub(crate) wipe: bool,
     /// How long the databases may take to stop before they are killed, in seconds or with a unit (5m)
@@ -102,7 +102,7 @@ pub(crate) struct LocalNodeArgs {
     /// The node's name
     #[arg(value_parser = value::node)]
     pub(crate) node: NodeName,
-    /// The cluster's folder
+    /// The cluster's directory
     #[arg(long)]
     pub(crate) dir: PathBuf,
 }

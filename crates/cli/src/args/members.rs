@@ -39,8 +39,8 @@ pub(crate) struct NewMachineArgs {
     /// NODE.join]
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
-    /// The folder with ca.pem and ca.key, which `trine init` has created [default: ca beside the node's
-    /// folder]
+    /// The directory with ca.pem and ca.key, which `trine init` has created [default: ca beside the node
+    /// directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) ca_dir: Option<PathBuf>,
     /// For the agent, which has shut out the old machine itself: only print the file for the new one
@@ -87,10 +87,10 @@ pub(crate) struct MoveNodeArgs {
 pub(crate) struct JoinArgs {
     /// The file that `trine node add` or `trine node replace --address` has created
     pub(crate) file: PathBuf,
-    /// The node's folder: a new or an empty one [default: as on the other nodes]
+    /// The node directory: a new or an empty one [default: as on the other nodes]
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
-    /// Only fill the folder, and do not start the agent
+    /// Only fill the directory, and do not start the agent
     #[arg(long)]
     pub(crate) no_start: bool,
     /// How long to wait until the node streams, in seconds or with a unit (5m)

@@ -130,7 +130,7 @@ pub(crate) enum NodeCommand {
     Replace(NewMachineArgs),
     /// Create the secrets of a new cluster whose nodes use `trine node prepare`
     CreateSecrets(super::SecretsArgs),
-    /// Fill a node's folder from read-only settings and secrets, before each start of its agent
+    /// Fill a node's directory from read-only settings and secrets, before each start of its agent
     Prepare(super::PrepareArgs),
 }
 

@@ -45,7 +45,7 @@ pub(crate) struct ReplicaArgs {
     /// For a volume or MySQL: a file with the password of app, or a node's secrets.toml
     #[arg(long, value_name = "FILE", requires = "replica", conflicts_with = "solo")]
     pub(crate) password_file: Option<PathBuf>,
-    /// A folder from `trine cert`, for clients that check the certificate
+    /// A directory from `trine cert`, for clients that check the certificate
     #[arg(long, value_name = "DIR", requires = "replica", conflicts_with = "solo")]
     pub(crate) tls_dir: Option<PathBuf>,
 }

@@ -33,7 +33,8 @@ pub(crate) enum RotateCommand {
         /// Stop when the nodes trust both CAs, so that clients can get the new ca.pem
         #[arg(long)]
         prepare: bool,
-        /// The old CA's key is lost: create the new CA in the new folder --ca-dir, and print the next steps
+        /// The old CA's key is lost: create the new CA in the new directory --ca-dir, and print the next
+        /// steps
         #[arg(long, requires = "ca_dir", conflicts_with = "prepare")]
         lost_key: bool,
         /// The old CA's key has leaked: replace it at once, and lock out the clients that lack the new ca.pem
@@ -79,7 +80,7 @@ pub(crate) struct NewSecretArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct IssuerArgs {
-    /// The folder with the cluster's ca.pem and ca.key [default: that of a local cluster, or of --ca]
+    /// The directory with the cluster's ca.pem and ca.key [default: that of a local cluster, or of --ca]
     #[arg(long, value_name = "DIR")]
     pub(crate) ca_dir: Option<PathBuf>,
     #[command(flatten)]

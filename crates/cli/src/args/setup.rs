@@ -18,10 +18,10 @@ pub(crate) struct InitArgs {
     /// A node: NAME=ADDRESS,zone=ZONE[,priority=N][,voter=false]; repeat it for each node
     #[arg(long = "node", required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<NodeSpec>,
-    /// The folder in which to create the nodes' folders
+    /// The directory in which to create the nodes' directories
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
-    /// Where each node's folder will be on its machine [default: the same path as here]
+    /// Where each node's directory will be on its machine [default: the same path as here]
     #[arg(long, value_name = "PATH")]
     pub(crate) node_dir: Option<PathBuf>,
     /// The database: postgres, mariadb, mysql, or volume for any other (--set preset=redis)
@@ -39,7 +39,7 @@ pub(crate) struct InitArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct SecretsArgs {
-    /// The folder for the files. If it has a cluster's secrets, they stay
+    /// The directory for the files. If it has a cluster's secrets, they stay
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
     /// A file with the password of app [default: a random one]
@@ -67,10 +67,10 @@ pub(crate) struct PrepareArgs {
     /// A member: NAME=ADDRESS,zone=ZONE[,priority=N][,voter=false]; repeat it for each node
     #[arg(long = "node", required = true, value_name = "NODE")]
     pub(crate) nodes: Vec<NodeSpec>,
-    /// The folder with the files of `trine node create-secrets`. It is only read
+    /// The directory with the files of `trine node create-secrets`. It is only read
     #[arg(long, value_name = "DIR")]
     pub(crate) secrets: PathBuf,
-    /// The node's folder
+    /// The node directory
     #[arg(long, value_name = "DIR", default_value = super::OWN_DIR)]
     pub(crate) dir: PathBuf,
     /// If this file exists, the node may found the cluster, and the file is deleted. Give it to one node
@@ -92,7 +92,7 @@ pub(crate) struct PrepareArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct CertArgs {
-    /// The folder with the cluster's CA, which `trine init` has created: ca.pem and ca.key
+    /// The directory with the cluster's CA, which `trine init` has created: ca.pem and ca.key
     #[arg(long, value_name = "DIR")]
     pub(crate) ca: PathBuf,
     /// The node's name
@@ -101,7 +101,7 @@ pub(crate) struct CertArgs {
     /// An address or a name at which others reach the node; may be repeated
     #[arg(long = "address", value_name = "ADDRESS", required = true)]
     pub(crate) addresses: Vec<HostAddress>,
-    /// The folder for the certificates: a new or an empty one
+    /// The directory for the certificates: a new or an empty one
     #[arg(long, value_name = "DIR")]
     pub(crate) out: PathBuf,
 }

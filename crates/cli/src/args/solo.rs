@@ -35,7 +35,7 @@ pub(crate) struct SoloArgs {
     /// The store's key, from `trine store init` for a group of one
     #[arg(long, value_name = "FILE", requires = "from_store")]
     pub(crate) key_file: Option<PathBuf>,
-    /// The instance's folder
+    /// The instance's directory
     #[arg(long, default_value = super::cluster::OWN_DIR, requires = "from_store")]
     pub(crate) dir: PathBuf,
     /// The database's name in the store. With --solo, instances with the same name replace each other, and

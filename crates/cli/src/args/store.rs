@@ -81,7 +81,7 @@ pub(crate) struct GcArgs {
     /// For a full store: delete what expires at once, not a day later
     #[arg(long)]
     pub(crate) now: bool,
-    /// The folder of a local cluster, or of a node
+    /// The directory of a local cluster, or of a node
     #[arg(long)]
     pub(crate) dir: Option<PathBuf>,
     /// A node's configuration [default: /var/lib/trine/trine.toml]
@@ -90,7 +90,7 @@ pub(crate) struct GcArgs {
     /// A copy of the store, instead of store.url
     #[arg(long, value_name = "URL")]
     pub(crate) url: Option<StoreUrl>,
-    /// The cluster's folder in the store, if it has several
+    /// The cluster's directory in the store, if it has several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
     /// Print one JSON object

@@ -81,7 +81,7 @@ pub(crate) struct UserDataArgs {
     #[arg(long, value_name = "NAME", help_heading = "Software")]
     registry_user: Option<String>,
 
-    /// The store: s3://BUCKET/PREFIX, or a folder below --mount-path
+    /// The store: s3://BUCKET/PREFIX, or a directory below --mount-path
     #[arg(long, value_name = "URL", required_unless_present = "node", help_heading = "Store")]
     pub(crate) store: Option<String>,
     /// The file system with the store, such as HOST:/
@@ -104,7 +104,7 @@ pub(crate) struct UserDataArgs {
     #[arg(value_parser = value::seconds)]
     pub(crate) backup_every_s: Option<u64>,
 
-    /// The folder with the provider's programs, such as /usr/lib/trine/aws
+    /// The directory with the provider's programs, such as /usr/lib/trine/aws
     #[arg(long, value_name = "DIR", help_heading = "Provider")]
     pub(crate) programs: Option<String>,
     /// Commands for bash in place of one program, such as secret-get; may be repeated

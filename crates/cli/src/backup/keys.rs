@@ -16,8 +16,8 @@ use crate::print;
 pub(crate) fn create_key(args: &KeyFileArgs) -> CliResult {
     create_file(&args.file, &Keyring::generate()?.to_file(), 0o600)?;
     print::line(format!(
-        "Created {}. Without this file, no backup can be restored.\nNext: keep a copy outside the \
-         cluster, and copy the file to store.key in each\nnode's folder, with mode 0600.",
+        "Created {}. Without this file, no backup can be restored.\nNext: keep a copy outside the cluster, \
+         and copy the file to store.key in each\nnode's directory, with mode 0600.",
         args.file.display()
     ));
     Ok(())

@@ -105,7 +105,7 @@ pub(crate) async fn open_all(
     let failure = match refusal {
         Some(refusal) => refusal.into(),
         None if all.is_empty() => Failure::wrong_use(format!("{url} has no backups of trine"))
-            .hint("use the cluster's store.url, without the cluster's own folder"),
+            .hint("use the cluster's store.url, without the cluster's own directory"),
         None => Failure::wrong_use(format!("{url} has no backups of this cluster, only:{}", describe(&all))),
     };
     // Without its descriptor, nothing says whose a folder is.
@@ -118,7 +118,7 @@ pub(crate) fn only_series(opened: Vec<Store>) -> CliResult<Store> {
     <[Store; 1]>::try_from(opened).map(|[store]| store).map_err(|opened| {
         let series = describe(opened.iter().map(Store::descriptor));
         Failure::wrong_use(format!("the key opens several series of backups:{series}"))
-            .hint("choose one, with its / at the end: --cluster FOLDER/")
+            .hint("choose one, with its / at the end: --cluster DIRECTORY/")
     })
 }
 

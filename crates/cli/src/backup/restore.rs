@@ -33,7 +33,7 @@ pub(crate) async fn restore(args: &RestoreArgs) -> CliResult {
     let is_for_node = args.dir.is_none() && args.out.is_none() && !args.dry_run;
     let node = is_for_node.then(|| nodes::one(args)).transpose()?;
     if let Some(old) = args.delta.as_ref().filter(|old| !old.is_dir()) {
-        return Err(Failure::wrong_use(format!("--delta {}: this is not a folder", old.display())));
+        return Err(Failure::wrong_use(format!("--delta {}: this is not a directory", old.display())));
     }
     let source = StoreArgs {
         dir: None,

@@ -29,7 +29,7 @@ const RESERVED_BYTES: u64 = 1 << 30;
 
 /// The pause between two looks at the free space. A fast disk writes less than the reserve in this time.
 const SPACE_INTERVAL: Duration = Duration::from_millis(200);
-const SPACE_HINT: &str = "set store.verify_dir to a folder on another disk";
+const SPACE_HINT: &str = "set store.verify_dir to a directory on another disk";
 
 /// The copy does not get the parameters with these parts in their names. They would take the memory of the
 /// node's own database, or write to its log files.
@@ -67,7 +67,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     let backup = plan.backup.id.clone();
     describe_flaw(&plan.backup).into_iter().for_each(print::note);
     let path = VerifyFolder::path_of(&config);
-    let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the folder", &path, &e))?;
+    let folder = VerifyFolder::create(&path).map_err(|e| io_failure("use the directory", &path, &e))?;
     let (passed, replay) = tokio::select! {
         passed = restore_and_check(&config, &store, plan, &path) => passed?,
         failure = wait_for_full_disk(&path) => return Err(failure),

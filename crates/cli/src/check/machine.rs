@@ -27,8 +27,9 @@ pub(super) async fn check(config: &Config, report: &mut Report) {
     if config.dir.is_dir() {
         files(config, report);
     } else {
-        let failure = Failure::failed(format!("the node's folder {} does not exist", config.dir.display()));
-        report.error(failure.hint("copy the folder from `trine init` there, or correct dir in trine.toml"));
+        let failure = Failure::failed(format!("the node directory {} does not exist", config.dir.display()));
+        report
+            .error(failure.hint("copy the directory from `trine init` there, or correct dir in trine.toml"));
     }
     database(config, report);
     memory(config, report);
@@ -95,7 +96,7 @@ fn database(config: &Config, report: &mut Report) {
         EngineKind::Postgres | EngineKind::Volume => None,
     };
     if let Some(advice) = advice {
-        report.warn(Failure::failed("the database's profile does not name the node's folder").hint(advice));
+        report.warn(Failure::failed("the database's profile does not name the node directory").hint(advice));
     }
     if config.volume.is_some() {
         report.ok(local::check_database(config));

@@ -57,7 +57,7 @@ pub(crate) async fn compared(
 /// The notes and the differences.
 pub(crate) fn comparison_lines(found: &SourceComparison) -> Vec<String> {
     let more = found.difference_count.saturating_sub(found.differences.len() as u64);
-    let more = (more > 0).then(|| format!("and {more} more: see differences.txt in the primary's folder"));
+    let more = (more > 0).then(|| format!("and {more} more: see differences.txt in the primary's directory"));
     let notes = found.notes.iter().map(|note| format!("note: {note}"));
     notes.chain(found.differences.iter().cloned()).chain(more).map(|line| print::inline(&line)).collect()
 }

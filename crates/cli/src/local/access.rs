@@ -61,7 +61,7 @@ pub(crate) fn check(config: &Config, dir: &Path) -> CliResult {
                 meta.mode() & 0o7777
             );
             return Err(Failure::failed(message).hint(format!(
-                "use another folder, such as /var/lib/trine, or allow the access: chmod o+x {}",
+                "use another directory, such as /var/lib/trine, or allow the access: chmod o+x {}",
                 folder.display()
             )));
         }
@@ -77,7 +77,7 @@ pub(crate) fn check_protected(config: &Config, dir: &Path) -> CliResult {
     let Some(open) = user.changeable_part(dir, MAX_LINKS) else { return Ok(()) };
     let (name, open) = (&user.name, open.display());
     Err(Failure::wrong_use(format!("the database runs as user {name}, who can change {open}"))
-        .hint("use a --dir below folders that only root can change, such as /var/lib/trine"))
+        .hint("use a --dir below directories that only root can change, such as /var/lib/trine"))
 }
 
 /// Checks that the programs and the user of the database exist, and that volumes can be mounted.

@@ -120,7 +120,7 @@ impl LocalCluster {
             None => {
                 let what = if dir.exists() { "holds no trine cluster" } else { "does not exist" };
                 Err(Failure::wrong_use(format!("{} {what}", dir.display()))
-                    .hint("use the folder that was given to `trine local up`"))
+                    .hint("use the directory that was given to `trine local up`"))
             }
         }
     }

@@ -50,7 +50,7 @@ impl LocalCluster {
         if let Some(place) = places.find(|place| !place.exists()).filter(|_| old.dir.exists()) {
             create_folder(&removed, 0o755)?;
             rename_durably(&old.dir, &place).map_err(|e| io_failure("move", &old.dir, &e))?;
-            print::note(format!("the old folder of {name} is kept in {}", place.display()));
+            print::note(format!("the old directory of {name} is kept in {}", place.display()));
         }
         Ok(())
     }

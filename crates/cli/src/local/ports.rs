@@ -64,7 +64,7 @@ pub(crate) fn problems(config: &Config, set: &str) -> Vec<Failure> {
                 let hint = if ip.is_loopback() {
                     "the nodes of a local cluster need 127.0.0.1 to 127.0.0.3"
                 } else {
-                    "is this another node's folder? Behind NAT, set listen in trine.toml"
+                    "is this another node's directory? Behind NAT, set listen in trine.toml"
                 };
                 return vec![Failure::failed(format!("{ip} is not an address of this machine")).hint(hint)];
             }

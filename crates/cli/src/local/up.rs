@@ -49,7 +49,7 @@ pub(crate) async fn up_with_data(
 ) -> CliResult {
     if ClusterRecord::read(&canonical_path(dir)?)?.is_some_and(|record| record.complete) {
         let message = format!("{} holds a cluster, and a restore overwrites nothing", dir.display());
-        return Err(Failure::not_safe(message).hint("use a new or an empty folder"));
+        return Err(Failure::not_safe(message).hint("use a new or an empty directory"));
     }
     let set = [ports::free_ports().as_slice(), set].concat();
     start_with_data(&UpArgs { engine: Some(engine), set, ..restore_args(dir, json) }, nodes, fill).await
@@ -159,7 +159,7 @@ async fn create_cluster(
     if let Some(first) = others.first() {
         let more = if others.len() > 1 { format!(" and {} more", others.len() - 1) } else { String::new() };
         let message = format!("{} contains other files ({first}{more}) and no trine cluster", dir.display());
-        return Err(Failure::wrong_use(message).hint("use a new or an empty folder"));
+        return Err(Failure::wrong_use(message).hint("use a new or an empty directory"));
     }
     let nodes = ["n1", "n2", "n3", "n4", "n5"]
         .iter()
@@ -239,7 +239,7 @@ fn open_existing(args: &UpArgs, cluster: LocalCluster, overrides: Table) -> CliR
         let message =
             format!("{} holds a cluster of {}, not {engine}", cluster.dir.display(), cluster.record.engine);
         return Err(
-            Failure::wrong_use(message).hint("use another folder, or run `trine local down --wipe` first")
+            Failure::wrong_use(message).hint("use another directory, or run `trine local down --wipe` first")
         );
     }
     if !overrides.is_empty() || !args.unset.is_empty() {

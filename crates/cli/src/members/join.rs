@@ -19,7 +19,7 @@ const REPORT_DELAY: Duration = Duration::from_millis(500);
 pub(crate) async fn join(args: &JoinArgs) -> CliResult {
     let config = JoinFile::read(&args.file)?.unpack(args.dir.as_deref())?;
     let (name, command) = (&config.node, format!("trine agent --config {}", config.file.display()));
-    print::note(format!("{} is the folder of {name}", config.dir.display()));
+    print::note(format!("{} is the directory of {name}", config.dir.display()));
     if args.no_start {
         print::line(format!("Next: delete {}, and run: {command}", args.file.display()));
         return Ok(());

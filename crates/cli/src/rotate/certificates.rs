@@ -79,13 +79,14 @@ pub(super) async fn rotate_ca(only_prepares: bool, has_leaked: bool, args: &Issu
 /// Begins the replacement of a CA whose key is lost. A token alone must not bring in a CA, so a person copies
 /// the file to the nodes.
 pub(super) async fn replace_lost_ca(args: &IssuerArgs) -> CliResult {
-    let folder = args.ca_dir.as_ref().ok_or_else(|| Failure::wrong_use("name a new folder with --ca-dir"))?;
+    let folder =
+        args.ca_dir.as_ref().ok_or_else(|| Failure::wrong_use("name a new directory with --ca-dir"))?;
     let client = connect::to_cluster(&args.options.target)?.client;
     let (cluster_id, views) = (client.status().await?.cluster_id, client.certificates().await?.nodes);
     let old = views.into_values().flatten().map(|view| view.ca).find(|ca| sections(ca).len() == 1);
     let old = old.ok_or_else(|| {
         Failure::not_safe("the nodes trust two CAs already")
-            .hint("run `trine rotate ca` with the newer one's folder")
+            .hint("run `trine rotate ca` with the newer one's directory")
     })?;
     if !args.options.dry_run {
         CaFiles::create_successor(folder, &old, &cluster_id)?;
@@ -135,7 +136,7 @@ async fn find_ca(args: &IssuerArgs) -> CliResult<CaFiles> {
     };
     CaFiles::in_folder(&folder.ok_or_else(|| {
         Failure::wrong_use("new certificates need the key of the CA, which no node has")
-            .hint("add --ca-dir with the folder ca that `trine init` has created")
+            .hint("add --ca-dir with the directory ca that `trine init` has created")
     })?)
 }
 

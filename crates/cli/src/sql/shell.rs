@@ -88,7 +88,7 @@ impl Shell {
     fn command(&self, args: &[OsString]) -> CliResult<Command> {
         let owner = fs::metadata(&self.folder).map_err(|e| {
             Failure::failed(format!("can't use {}: {}", self.folder.display(), error_chain(&e)))
-                .hint("the node's agent creates this folder when it starts")
+                .hint("the node's agent creates this directory when it starts")
         })?;
         let me = rustix::process::geteuid();
         if !me.is_root() && me.as_raw() != owner.uid() {
@@ -114,7 +114,7 @@ impl Shell {
 
     fn not_started(&self, error: &io::Error) -> Failure {
         Failure::with_cause(format!("can't start {}", self.program.display()), error)
-            .hint("install the database's client programs, or set engine.bin_dir to their folder")
+            .hint("install the database's client programs, or set engine.bin_dir to their directory")
     }
 }
 

@@ -86,7 +86,7 @@ pub(super) fn shell(config: &Config, given: &[OsString]) -> CliResult<Shell> {
     }
     let program = config.volume.as_ref().and_then(|v| v.database.find_program(program)).ok_or_else(|| {
         Failure::failed(format!("can't find {program}"))
-            .hint("install it, or add its folder to database.path")
+            .hint("install it, or add its directory to database.path")
     })?;
     Ok(Shell { program, args, env, folder, question: None })
 }

@@ -369,7 +369,7 @@ const PREVIEWS = {
     rebuild: ({ node }, primary) => ({
         title: `Rebuild the copy of ${node}`,
         steps: [
-            `${node} copies all data of ${primary} into a folder beside its old copy`,
+            `${node} copies all data of ${primary} into a directory beside its old copy`,
             "When the new copy is complete, it replaces the old one",
             `${node} follows ${primary} again`,
         ],

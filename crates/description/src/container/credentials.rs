@@ -70,7 +70,7 @@ async fn run_helper(program: &str, server: &str) -> Result<HelperResponse, Strin
     let output = timeout(PATIENCE, run_program(command, server.as_bytes()))
         .await
         .map_err(|_| format!("no answer within {PATIENCE:?}"))?
-        .map_err(|e| format!("it can't be run: {e}; install it in a folder of the agent's PATH"))?;
+        .map_err(|e| format!("it can't be run: {e}; install it in a directory of the agent's PATH"))?;
     if !output.status.success() {
         // Helpers write their errors to stdout. The output contains a secret only if the helper succeeded.
         let said = [output.stdout, output.stderr].concat();

@@ -89,7 +89,7 @@ impl Containers {
         }
         self.ensure_image(&docker, &socket, c).await?;
         let gate = new_gate(self.record.parent().unwrap_or(Path::new("/"))).map_err(|source| {
-            ContainerError::File { action: "make a folder in", path: "/run/trine-gates".into(), source }
+            ContainerError::File { action: "create a directory in", path: "/run/trine-gates".into(), source }
         })?;
         let options = CreateContainerOptionsBuilder::default().name(&c.name).build();
         let created = docker.create_container(Some(options), self.spec.create_request(c, &gate)).await;

@@ -160,7 +160,7 @@ impl Account {
     /// Creates a folder that only this user can use. The mode and the owner of an existing folder are
     /// corrected.
     pub fn make_dir(&self, path: &Path) -> Result<(), EngineError> {
-        safe_fs::make_folder(path, 0o700, self.owner()).map_err(EngineError::io("make the folder", path))
+        safe_fs::make_folder(path, 0o700, self.owner()).map_err(EngineError::io("create the directory", path))
     }
 
     /// Writes a whole file that only this user can read. The write is durable and atomic: after a crash the
@@ -183,7 +183,7 @@ impl Account {
     pub fn admit_to(&self, disk: Option<&Path>) -> Result<(), EngineError> {
         let Some(disk) = disk.filter(|_| self.is_other()) else { return Ok(()) };
         self.allow_traversal(disk)?;
-        self.check_traversal(&fs::canonicalize(disk).map_err(EngineError::io("find the folder", disk))?)
+        self.check_traversal(&fs::canonicalize(disk).map_err(EngineError::io("find the directory", disk))?)
     }
 
     /// Lets this user pass through a folder, without access to the list of its entries.
@@ -213,7 +213,7 @@ impl Account {
             };
             if meta.mode() & bit == 0 {
                 return Err(EngineError::Config(format!(
-                    "the user {} can't enter {}, which is above its data: use a folder that this user can \
+                    "the user {} can't enter {}, which is above its data: use a directory that this user can \
                      reach, or run chmod o+x {}",
                     self.name,
                     folder.display(),

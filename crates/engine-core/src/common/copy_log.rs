@@ -107,7 +107,7 @@ impl CopyLog<'_> {
 
     /// Repairs the link if the disk has got another path, or if `chown -R` has made the link untrusted.
     fn relink(&self, link: &Path, folder: &Path) -> Result<(), EngineError> {
-        let folder = fs::canonicalize(folder).map_err(EngineError::io("find the folder", folder))?;
+        let folder = fs::canonicalize(folder).map_err(EngineError::io("find the directory", folder))?;
         if own_target(link).as_ref() == Some(&folder) && safe_fs::open_folder(link).is_ok() {
             return Ok(());
         }

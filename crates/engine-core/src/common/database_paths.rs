@@ -57,8 +57,8 @@ impl DatabasePaths {
     /// Creates the folders that every operation needs. `longest_socket` is the longest path of a socket below
     /// [`sockets`](Self::sockets).
     pub fn prepare(dir: &Path, account: &Account, longest_socket: &Path) -> Result<Self, EngineError> {
-        fs::create_dir_all(dir).map_err(EngineError::io("make the folder", dir))?;
-        let dir = fs::canonicalize(dir).map_err(EngineError::io("find the folder", dir))?;
+        fs::create_dir_all(dir).map_err(EngineError::io("create the directory", dir))?;
+        let dir = fs::canonicalize(dir).map_err(EngineError::io("find the directory", dir))?;
         let below = |name: &str| dir.join(name);
         let home = data_home(&dir);
         // The agent also runs while it waits for this disk.
@@ -84,13 +84,13 @@ impl DatabasePaths {
         let socket = paths.sockets.join(longest_socket);
         if socket.as_os_str().len() > SOCKET_LIMIT {
             return Err(EngineError::Config(format!(
-                "the path of the unix socket, {}, is longer than {SOCKET_LIMIT} bytes: use a folder with a \
-                 shorter path",
+                "the path of the unix socket, {}, is longer than {SOCKET_LIMIT} bytes: use a directory with \
+                 a shorter path",
                 socket.display()
             )));
         }
         for folder in [&paths.conf, &paths.run, &below("log")] {
-            fs::create_dir_all(folder).map_err(EngineError::io("make the folder", folder))?;
+            fs::create_dir_all(folder).map_err(EngineError::io("create the directory", folder))?;
         }
         // Parameters may be secret. The database reads them as a member of its group, and can't change them.
         let keeper = fs::metadata(&paths.conf).map_err(EngineError::io("look at", &paths.conf))?.uid();

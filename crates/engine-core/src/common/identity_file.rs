@@ -39,7 +39,7 @@ impl IdentityFile {
         let known = self.read()?;
         match known.into_iter().flatten().next() {
             Some(expected) if !known.contains(&Some(found)) => {
-                let what = format!("the folder {}", data.display());
+                let what = format!("the directory {}", data.display());
                 Err(EngineError::OtherCluster { what, found, expected })
             }
             _ => Ok(()),

@@ -23,7 +23,7 @@ pub fn renew(dir: &Path, key: &Path, account: &Account) -> Option<PathBuf> {
         // The target of a link may have gone with all else on the disk.
         let root = fs::read_link(&disk).map_or_else(|_| disk.clone(), |target| dir.join(target));
         let root = fs::create_dir_all(&root).and_then(|()| fs::canonicalize(&root));
-        let root = root.map_err(EngineError::io("make the folder", &disk))?;
+        let root = root.map_err(EngineError::io("create the directory", &disk))?;
         account.admit_to(Some(&root))?;
         let folder = root.join(name_for(key));
         remove_tree(&folder)?;
@@ -48,7 +48,7 @@ pub fn link(parent: &Path, name: &str, folder: Option<&Path>) -> Result<(), Engi
         return Ok(());
     }
     // The database's user could replace the parent with a link at any moment.
-    let parent = safe_fs::open_folder(parent).map_err(EngineError::io("open the folder", parent))?;
+    let parent = safe_fs::open_folder(parent).map_err(EngineError::io("open the directory", parent))?;
     let pinned = PathBuf::from(format!("/proc/self/fd/{}/{name}", parent.as_raw_fd()));
     remove_tree(&pinned)?;
     folder.map_or(Ok(()), |to| std::os::unix::fs::symlink(to, pinned).map_err(EngineError::io("write", path)))

@@ -71,7 +71,7 @@ impl Mysql {
 /// Saves the binary log's files in `data` that may have transactions after `from`.
 fn save_files(data: &Path, dialect: Dialect, from: u64, folder: &Path) -> Result<(), EngineError> {
     let files = binlogs_in(data).map_err(EngineError::io("read", data))?;
-    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("make the folder", folder))?;
+    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("create the directory", folder))?;
     let mut elsewhere = Vec::new();
     for file in files_after(&files, dialect, from) {
         let to = folder.join(file.file_name().unwrap_or_default());

@@ -347,7 +347,7 @@ impl MovedLogs {
             if !LOG_PREFIXES.iter().any(|l| name.to_string_lossy().starts_with(l)) {
                 continue;
             }
-            fs::create_dir_all(to).map_err(EngineError::io("make the folder", to))?;
+            fs::create_dir_all(to).map_err(EngineError::io("create the directory", to))?;
             let pair = (entry.path(), to.join(name));
             if let Err(e) = fs::rename(&pair.0, &pair.1) {
                 logs.put_back();

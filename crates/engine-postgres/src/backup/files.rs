@@ -75,7 +75,7 @@ impl Roots {
             if name.starts_with(&format!("PG_{major}_")) {
                 let found = child.metadata()?;
                 if !found.is_dir() || found.uid() != owner {
-                    let why = format!("{} is not a folder of the database's user", child.path().display());
+                    let why = format!("{} is not a directory of the database's user", child.path().display());
                     return Err(io::Error::other(why));
                 }
                 folders.push(format!("{link}/{name}"));

@@ -229,7 +229,10 @@ pub(super) fn locate(data: &Path, path: &str) -> io::Result<PathBuf> {
     };
     let folder = fs::canonicalize(data.join(LINKS).join(link))?.join(version);
     if fs::symlink_metadata(&folder)?.uid() != fs::metadata(data)?.uid() {
-        return Err(io::Error::other(format!("{} is not a folder of the database's user", folder.display())));
+        return Err(io::Error::other(format!(
+            "{} is not a directory of the database's user",
+            folder.display()
+        )));
     }
     Ok(folder.join(rest))
 }

@@ -389,7 +389,7 @@ fn copy_wal_files(
     // The copies of an interrupted attempt are replaced one by one, and need no more space.
     let missing = files.iter().filter(|(path, _)| !copy_of(path).exists()).count() as u64;
     kept_log::check_space(folder, missing.saturating_mul(segment), free)?;
-    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("make the folder", folder))?;
+    safe_fs::make_folder(folder, 0o700, None).map_err(EngineError::io("create the directory", folder))?;
     for (path, number) in files {
         let to = copy_of(path);
         // A WAL file has the size of a whole segment. Its content after the end of the log is worthless.

@@ -33,7 +33,10 @@ impl EngineState {
         let root = from.canonicalize().map_err(EngineError::io("read", from))?;
         let mut own = [&paths.data, &paths.home].into_iter().filter_map(|path| path.canonicalize().ok());
         if own.any(|path| path.starts_with(&root)) {
-            return Err(refusal(from, "it contains folders of this node: move the data to another folder"));
+            return Err(refusal(
+                from,
+                "it contains directories of this node: move the data to another directory",
+            ));
         }
         let source = Source::list(root)?;
         source.check_unused()?;

@@ -59,13 +59,13 @@ impl ViewSlot {
     pub(super) fn prepare(&self) -> Result<(Instance, DirectoryStorage), EngineError> {
         self.remove_view()?;
         for folder in ["data", "run", "log"].map(|name| self.folder.join(name)) {
-            fs::create_dir_all(&folder).map_err(EngineError::io("make the folder", &folder))?;
+            fs::create_dir_all(&folder).map_err(EngineError::io("create the directory", &folder))?;
         }
         self.config.spec.account.allow_traversal(&self.folder)?;
         let blocks = self.folder.join("blocks");
         let storage =
             safe_fs::make_folder(&blocks, 0o700, None).and_then(|()| DirectoryStorage::open(&blocks));
-        let storage = storage.map_err(EngineError::io("make the folder", &blocks))?;
+        let storage = storage.map_err(EngineError::io("create the directory", &blocks))?;
         Ok((self.instance(self.free_port()?)?, storage))
     }
 

@@ -112,7 +112,7 @@ impl<'a> Import<'a> {
                 .await
             }
             (Dump::Folder(path), true) => {
-                Err(MoveInError::failed(format!("{} is a folder, not a dump", path.display())))
+                Err(MoveInError::failed(format!("{} is a directory, not a dump", path.display())))
             }
             (Dump::Stream(from), false) => postgres::import(&programs, database, role, from),
             (Dump::Folder(path), false) => postgres::import_folder(&programs, database, role, &path),

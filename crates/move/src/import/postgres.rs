@@ -81,7 +81,7 @@ fn run(mut command: Command, mut from: impl io::Read, note: fn(&str)) -> MoveRes
         Path::new(command.get_program()).file_name().unwrap_or_default().to_string_lossy().into_owned();
     let mut child = command.stderr(Stdio::piped()).spawn().map_err(|e| {
         MoveInError::with_cause(format!("can't start {name}"), &e)
-            .hint("install PostgreSQL's client programs, or set engine.bin_dir to their folder")
+            .hint("install PostgreSQL's client programs, or set engine.bin_dir to their directory")
     })?;
     let said = child.stderr.take();
     let listener = thread::spawn(move || {

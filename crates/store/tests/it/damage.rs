@@ -124,7 +124,7 @@ async fn a_renamed_object_is_named() {
             state.objects.insert(new.clone(), object);
         };
         let found = findings_after(&f, &intact, rename).await;
-        let is_named = found.contains(name) || found.contains(&new) || found.contains("folder c1");
+        let is_named = found.contains(name) || found.contains(&new) || found.contains("directory c1");
         assert!(is_named, "{name}: {found}");
     }
 }
@@ -136,7 +136,7 @@ async fn a_removed_object_is_named_if_another_object_needs_it() {
     for name in intact.objects.keys() {
         let found = findings_after(&f, &intact, |state| drop(state.objects.remove(name))).await;
         let expected = match name.split('/').skip(1).take(2).collect::<Vec<_>>()[..] {
-            ["store.json"] => "lacks this cluster's folder c1",
+            ["store.json"] => "lacks this cluster's directory c1",
             ["epochs", "0000000002"] => "no history of epoch 2",
             ["log", piece] if piece.starts_with("0000000000000000") => "0000000000000000-0000000000000032",
             ["log", piece] if piece.starts_with("0000000000000032") => "0000000000000032-0000000000000050",

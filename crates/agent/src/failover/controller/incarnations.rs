@@ -83,7 +83,7 @@ fn join(node: &Failover, incarnation: u64) -> String {
     if let Err(SwitchError::MountPoint(path)) = IncarnationSwitch::check(&node.config()) {
         return format!(
             "the cluster was restored in place, but {} can't move the mount point {} aside. Stop its agent, \
-             unmount this folder for good, and run `trine restore --in-place --join {incarnation}` there",
+             unmount this directory for good, and run `trine restore --in-place --join {incarnation}` there",
             node.me(),
             path.display()
         );

@@ -59,7 +59,7 @@ fn describe_second(own: &GroupSummary, theirs: &GroupSummary) -> Option<String> 
     let names = second.voters.iter().map(NodeName::as_str).collect::<Vec<_>>().join(" and ");
     Some(format!(
         "a second consensus group of this cluster runs on {names}, with its own data. Stop the agent there, \
-         move everything but trine.toml, secrets.toml, store.key and tls/ out of its folder, and start \
-         it again"
+         move everything but trine.toml, secrets.toml, store.key and tls/ out of its directory, and start it \
+         again"
     ))
 }

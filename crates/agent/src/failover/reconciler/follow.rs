@@ -209,7 +209,7 @@ async fn check_identity(
     };
     match found {
         Some(found) if found != history.identity => {
-            let what = format!("the folder {}", node.config().data_dir().display());
+            let what = format!("the directory {}", node.config().data_dir().display());
             Err(engine_error("can't follow the primary")(EngineError::OtherCluster {
                 what,
                 found,

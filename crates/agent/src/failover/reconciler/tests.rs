@@ -55,7 +55,7 @@ async fn a_seal_says_whether_the_log_was_reset() {
 #[tokio::test(start_paused = true)]
 async fn data_of_another_cluster_has_no_position_and_is_not_replaced() {
     let t = TestNode::new("n2").await;
-    let what = "the folder data".to_owned();
+    let what = "the directory data".to_owned();
     t.engine.fail("start", EngineError::OtherCluster { what, found: CopyId(2), expected: CopyId(1) });
     t.consensus.begin_epoch(5);
     tokio::spawn(run_reconciler(t.node.failover.clone(), t.engine.clone()));
@@ -64,7 +64,7 @@ async fn data_of_another_cluster_has_no_position_and_is_not_replaced() {
     assert_eq!(report.seal.map(|seal| (seal.epoch, seal.position)), Some((Epoch(5), None)));
     assert_eq!(report.needs, None);
     let problem = status.problem.unwrap();
-    assert!(problem.contains("the folder data contains the data of cluster 2"), "{problem}");
+    assert!(problem.contains("the directory data contains the data of cluster 2"), "{problem}");
 }
 
 #[tokio::test(start_paused = true)]

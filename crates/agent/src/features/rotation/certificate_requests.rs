@@ -78,7 +78,7 @@ fn check(request: &CertificateRotation, present: &ClusterCertificates) -> Result
         }
         if !present.nodes.values().flatten().all(|now| is_issued(&files.certificate, &now.ca, name)) {
             return Err(
-                "not every node trusts this CA: use the folder of the cluster's present CA".to_owned()
+                "not every node trusts this CA: use the directory of the cluster's present CA".to_owned()
             );
         }
     }

@@ -40,7 +40,7 @@ pub(crate) async fn run_kept_data_cleanup(node: Arc<Core>, disk: Arc<dyn Disk>) 
     loop {
         sleep(CHECK_INTERVAL).await;
         if let Err(error) = check_folder(&node, &disk, MAX_BYTES).await {
-            tracing::warn!(error = error_chain(&*error), "can't check the folder kept/");
+            tracing::warn!(error = error_chain(&*error), "can't check the directory kept/");
         }
     }
 }

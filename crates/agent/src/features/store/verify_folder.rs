@@ -49,7 +49,9 @@ impl VerifyFolder {
         // Whoever can replace the folder by a link could make this process empty any folder.
         let parent = fs::metadata(path.parent().unwrap_or(path))?;
         if !is_own(parent.uid()) || parent.mode() & WRITABLE_BY_OTHERS != 0 && parent.mode() & STICKY == 0 {
-            return Err(io::Error::other("other users can change the folder above it: set store.verify_dir"));
+            return Err(io::Error::other(
+                "other users can change the directory above it: set store.verify_dir",
+            ));
         }
         if let Err(error) = fs::DirBuilder::new().mode(0o700).create(path) {
             if error.kind() != io::ErrorKind::AlreadyExists {

@@ -355,8 +355,8 @@ pub(crate) fn missing_addresses(
         more: 0,
         why: "Clients that check the certificate refuse the node there.".to_owned(),
         remedy: format!(
-            "run `trine cert --ca CA --node {me}{options} --out DIR` with the folder of the cluster's CA, \
-             and copy the files from DIR to tls/ in the node's folder."
+            "run `trine cert --ca CA --node {me}{options} --out DIR` with the directory of the cluster's CA, \
+             and copy the files from DIR to tls/ in the node directory."
         ),
     })
 }
@@ -439,7 +439,7 @@ fn space_findings(folder: &Path, room: &rustix::fs::StatVfs) -> Vec<Finding> {
 /// A finding about a file system that may lose commits, or let them hang. `kind` is its number in `statfs`.
 fn unsuitable_file_system(folder: &Path, kind: u32, is_trial: bool) -> Option<Finding> {
     let name_in = |list: &[(u32, &'static str)]| list.iter().find(|(number, _)| *number == kind).map(|f| f.1);
-    let remedy = "stop the agent, move the node's folder to a disk of this machine, mount the disk at the \
+    let remedy = "stop the agent, move the node directory to a disk of this machine, mount the disk at the \
                   old path, and start the agent.";
     let finding = |name: &str, what: &str, why: &str| {
         Finding::warning(what, vec![format!("{} ({name})", folder.display())], why, remedy)

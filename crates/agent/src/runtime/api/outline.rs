@@ -41,7 +41,7 @@ impl Outline {
             Request::Rebuild { node } => Self::new(
                 format!("Rebuild the copy of {node}"),
                 [
-                    format!("{node} copies all data of {primary} into a folder beside its old copy"),
+                    format!("{node} copies all data of {primary} into a directory beside its old copy"),
                     "When the new copy is complete, it replaces the old one".to_owned(),
                     format!("{node} follows {primary} again"),
                 ],
@@ -52,7 +52,7 @@ impl Outline {
                 [
                     format!("{node} has no vote any more"),
                     format!(
-                        "An agent with an empty folder can join under the name {node}, and copies all data"
+                        "An agent with an empty directory can join under the name {node}, and copies all data"
                     ),
                 ],
                 [format!("Until {node} has joined again, the cluster can bear the loss of fewer nodes")],

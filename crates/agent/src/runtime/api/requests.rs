@@ -237,7 +237,7 @@ pub(crate) async fn replace_node(
     Ok(Accepted {
         request: None,
         message: format!(
-            "{whose} has no vote any more. To let it join again, start an agent in a folder that contains \
+            "{whose} has no vote any more. To let it join again, start an agent in a directory that contains \
              only its trine.toml, secrets.toml and tls/"
         ),
         estimate: None,

@@ -23,7 +23,7 @@ pub(crate) async fn clone(args: &CloneArgs) -> CliResult {
     if let Some(CloneCommand::Status(args)) = &args.command {
         return status(args);
     }
-    let dir = args.dir.as_ref().ok_or_else(|| Failure::wrong_use("name the clone's folder with --dir"))?;
+    let dir = args.dir.as_ref().ok_or_else(|| Failure::wrong_use("name the clone's directory with --dir"))?;
     let parent = parent_args(args);
     let address = StoreAddress::of(&parent)?;
     let store = open_url(&address.url, &address.key_file, address.cluster.as_deref()).await?;
@@ -103,7 +103,7 @@ fn status(args: &CloneStatusArgs) -> CliResult {
         if args.json {
             print::json(&json!({"state": "ordinary", "missing_bytes": 0}));
         } else {
-            print::line(format!("{} has all of its data in an ordinary folder", cluster.record.cluster));
+            print::line(format!("{} has all of its data in an ordinary directory", cluster.record.cluster));
         }
         return Ok(());
     };

@@ -30,8 +30,8 @@ pub(super) fn resolve(to: &RestoreTo, nodes: &[PathBuf]) -> CliResult<RestoreTar
         None => "the events are on the nodes, not in the store".to_owned(),
     };
     Err(Failure::wrong_use(message).hint(
-        "name a node's folder, or its before-restore-…, with --events-in. Without such a folder, take the \
-         event's time from `trine events`, a notification or a log, and use --to TIME",
+        "name a node's directory, or its before-restore-…, with --events-in. Without such a directory, take \
+         the event's time from `trine events`, a notification or a log, and use --to TIME",
     ))
 }
 

@@ -67,7 +67,7 @@ impl From<BackupFetchError> for Failure {
             BackupFetchError::NoSpace { dir, free, needed } => {
                 let (needed, free) = (print::bytes(needed), print::bytes(free));
                 Self::failed(format!("the restore needs {needed}, but {} has {free} free", dir.display()))
-                    .hint("free some space, or use a folder on another disk")
+                    .hint("free some space, or use a directory on another disk")
             }
         }
     }

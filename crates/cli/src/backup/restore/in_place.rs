@@ -102,7 +102,7 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
             describe(later)
         ))
         .hint("nothing was changed; if the restored cluster runs, start this node's agent, and it joins")
-        .add_hint("to restore again, choose the history with --cluster FOLDER/"));
+        .add_hint("to restore again, choose the history with --cluster DIRECTORY/"));
     }
     let store = open_url(&url, &key_file, Some(&cluster)).await?;
 
@@ -120,7 +120,7 @@ async fn plan(args: &RestoreArgs, nodes: &Nodes) -> CliResult<(RestoreJob, u64)>
     let job = job.map_err(|failure| match all.as_slice() {
         [] => failure,
         others => {
-            failure.add_hint(format!("for another history, add --cluster FOLDER/:{}", describe(others)))
+            failure.add_hint(format!("for another history, add --cluster DIRECTORY/:{}", describe(others)))
         }
     })?;
     // The cluster must not go back further than the person expects.

@@ -76,8 +76,9 @@ pub(super) async fn restore_for_machines(
 /// The folder of `seed` is created in its final place, and all others in `out`.
 fn create_folders(plan: &ClusterPlan, seed: &Config, out: &Path) -> CliResult {
     if out.starts_with(&seed.dir) {
-        return Err(Failure::wrong_use(format!("{} is in the node's own folder", out.display()))
-            .hint("--out gets the key of the CA and the other nodes' folders: choose another folder"));
+        return Err(Failure::wrong_use(format!("{} is in the node's own directory", out.display())).hint(
+            "--out gets the key of the CA and the other nodes' directories: choose another directory",
+        ));
     }
     plan.check_unused(out)?;
     if let Some(entry) = create::list_entries(&seed.dir)?.first() {
@@ -101,7 +102,7 @@ fn check_same_arguments(plan: &ClusterPlan, out: &Path, password: Option<&str>) 
     }
     Err(Failure::wrong_use(format!("{} was created with other arguments", seed.dir.display()))
         .hint(format!("to keep its settings, restore with --config {}", path.display()))
-        .add_hint(format!("to begin anew, remove this folder and {}", out.display())))
+        .add_hint(format!("to begin anew, remove this directory and {}", out.display())))
 }
 
 fn next_steps(plan: &ClusterPlan, seed: &Config, out: &Path) -> Vec<String> {

@@ -40,7 +40,7 @@ pub(super) async fn plan_new(store: &Store, target: Option<RestoreTarget>) -> Cl
     if !later.is_empty() {
         let (folder, later) = (&own.series, describe(&later));
         print::note(format!(
-            "! this is {folder}/, but the store has newer folders of a cluster with this name. They may \
+            "! this is {folder}/, but the store has newer directories of a cluster with this name. They may \
              need another key:{later}"
         ));
     }

@@ -77,7 +77,7 @@ mod with_mounts {
         {
             machine.expect(&format!("{api} trine {command}"), 2, "TRINE_API has other addresses");
         }
-        machine.expect("cp -a trine copy; trine restore --in-place --dir copy", 2, "is for the folder");
+        machine.expect("cp -a trine copy; trine restore --in-place --dir copy", 2, "is for the directory");
     }
 
     #[test]

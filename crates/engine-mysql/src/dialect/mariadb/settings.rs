@@ -44,13 +44,13 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("init_rpl_role", "the agent decides it"),
         ("init_slave", "a standby executes the log and nothing else"),
         ("ssl", "the endpoints have the node's certificate"),
-        ("aria_log_dir_path", "a copy must be in one folder"),
-        ("rocksdb_datadir", "a copy must be in one folder"),
-        ("rocksdb_wal_dir", "a copy must be in one folder"),
+        ("aria_log_dir_path", "a copy must be in one directory"),
+        ("rocksdb_datadir", "a copy must be in one directory"),
+        ("rocksdb_wal_dir", "a copy must be in one directory"),
         ("binlog_storage_engine", "a binary log in InnoDB has no semi-synchronous replication"),
         ("binlog_directory", "the agent manages the log's files"),
         ("master_info_file", "the agent manages the log's files"),
-        ("ignore_db_dirs", "the agent has its own folder in the data directory"),
+        ("ignore_db_dirs", "the agent has its own directory in the data directory"),
     ],
 
     defaults: &[

@@ -45,9 +45,9 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
             "auth_socket",
             "the database would take every client of an endpoint for the user that the agent runs as",
         ),
-        ("innodb_doublewrite_dir", "a copy must be in one folder"),
-        ("innodb_temp_tablespaces_dir", "a copy must be in one folder"),
-        ("innodb_directories", "a copy must be in one folder"),
+        ("innodb_doublewrite_dir", "a copy must be in one directory"),
+        ("innodb_temp_tablespaces_dir", "a copy must be in one directory"),
+        ("innodb_directories", "a copy must be in one directory"),
         ("disabled_storage_engines", "the agent needs MEMORY and BLACKHOLE to restore tables in memory"),
     ],
     defaults: &[
