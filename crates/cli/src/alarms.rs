@@ -187,7 +187,7 @@ mod tests {
             "report of n2: follows epoch 4",
             "database n2, seen from n1: connection refused",
             "1 of 2 checks are good",
-            "If a copy is under way, wait.",
+            "If a rebuild is in progress, wait.",
             "what to do: /usr/share/doc/trine/docs/alarms.md#standby-lost\n",
         ] {
             assert!(text.contains(part), "{part} is missing in\n{text}");

@@ -76,7 +76,7 @@ const AFTER_HELP: &str = "\
 On a node, commands find their cluster in /var/lib/trine. Elsewhere, set TRINE_API, TRINE_CA and \
 TRINE_TOKEN, or use --dir for a local cluster. Durations take units: 500ms, 30s, 1h30m.
 
-Exit codes: 0 done, 1 failed, 2 wrong use, 3 refused for safety.";
+Exit codes: 0 success, 1 failure, 2 usage error, 3 refused for safety.";
 
 /// A group of three: a highly available database of three machines in three zones.
 #[derive(Debug, Parser)]
@@ -97,7 +97,7 @@ pub(crate) enum CliCommand {
     Init(InitArgs),
     /// Print a file for cloud-init that launches a group of one, a replica or a node
     UserData(Box<UserDataArgs>),
-    /// Try a node's configuration and its machine before a start
+    /// Check a node's configuration and its machine before starting the agent
     Check(CheckArgs),
     /// Create new certificates for a node: for a new address, or because its database has none
     Cert(CertArgs),
@@ -113,9 +113,9 @@ pub(crate) enum CliCommand {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
-    /// List what would stop the move of a running server into a cluster, or would differ afterwards
+    /// List what would block the migration of a running server into a cluster, or differ afterwards
     Examine(ExamineArgs),
-    /// Use an existing data directory as the first copy of a new cluster, before its first start
+    /// Use an existing data directory for a new cluster, before its first start
     Adopt(AdoptArgs),
     /// Show this node's disks, or accept a new one
     #[command(subcommand)]
@@ -128,7 +128,7 @@ pub(crate) enum CliCommand {
     /// Show how long the cluster was available in a month, and each outage with its events
     #[command(long_about = AVAILABILITY_HELP)]
     Availability(AvailabilityArgs),
-    /// Test who is told about alarms and events
+    /// Test the notifications for alarms and events
     #[command(subcommand)]
     Notify(NotifyCommand),
     /// Show the cluster's decisions, with the evidence
@@ -147,14 +147,14 @@ pub(crate) enum CliCommand {
     Failover(FailoverArgs),
     /// Stop the primary cleanly, and hand over to another node: clients wait, none is refused
     Switchover(SwitchoverArgs),
-    /// Let a cluster that follows another site or a server take writes
+    /// Promote a second site, or perform the cutover of a migration
     #[command(long_about = site::PROMOTE_HELP)]
     Promote(PromoteArgs),
-    /// Stop the writes of this site, so that another can be promoted without a loss
+    /// Stop writes on this site, so that another can be promoted without data loss
     Demote(SiteArgs),
-    /// Let this site follow the one that has replaced it, allow a second site, or cancel a move
+    /// Let this site follow the one that has replaced it, allow a second site, or cancel a migration
     Follow(FollowArgs),
-    /// Do the work of a move from a server (started by the agent)
+    /// Run the migration from a server (started by the agent)
     #[command(hide = true)]
     FollowServer {
         /// The node's configuration
@@ -165,7 +165,7 @@ pub(crate) enum CliCommand {
     /// primary's
     #[command(long_about = DRILL_HELP)]
     Drill(DrillArgs),
-    /// Bring a new trine or a new version of the database into use
+    /// Upgrade the cluster to a new version of trine or of the database
     #[command(long_about = upgrade::UPGRADE_HELP)]
     Upgrade(UpgradeArgs),
     /// Show the settings with their sources, differences between nodes, and the history
@@ -173,7 +173,7 @@ pub(crate) enum CliCommand {
     /// Change settings of the running cluster
     #[command(long_about = specification::SET_HELP)]
     Set(SetArgs),
-    /// Take back what `trine set` has set
+    /// Reset settings that were changed with `trine set`
     Unset(UnsetArgs),
     /// Set the keys of a file, and unset all others
     Apply(ApplyArgs),
@@ -186,10 +186,10 @@ pub(crate) enum CliCommand {
     Zone(ZoneCommand),
     /// Cancel the rebuild, switchover or failover that is under way
     Cancel(RequestArgs),
-    /// Make a base backup now, or look at the backups
+    /// Take a base backup now, or inspect the backups
     #[command(long_about = BACKUP_HELP)]
     Backup(BackupArgs),
-    /// Restore any time from the store, into a new cluster or in place
+    /// Restore to a point in time (PITR) from the store, into a new cluster or in place
     #[command(long_about = RESTORE_HELP)]
     Restore(RestoreArgs),
     /// Start a writable copy of a cluster in seconds, from its store
@@ -198,7 +198,7 @@ pub(crate) enum CliCommand {
     /// Serve the files of a clone (started by the agent)
     #[command(hide = true)]
     CloneFiles(CloneFilesArgs),
-    /// Look after the store of the backups: its key, holds, expiry and copies
+    /// Manage the backup store: its key, holds, expiry and copies
     #[command(subcommand)]
     Store(StoreCommand),
     /// Create, list and revoke tokens for viewers, operators and admins
@@ -221,10 +221,10 @@ pub(crate) enum CliCommand {
     /// Add, remove, replace or rebuild nodes
     #[command(subcommand)]
     Node(NodeCommand),
-    /// Compare the content of all copies with each other
+    /// Compare the data of all nodes
     #[command(long_about = VERIFY_HELP)]
     Verify(VerifyArgs),
-    /// Print the script with which a shell completes trine's commands
+    /// Print a shell completion script
     #[command(after_help = "For the present session of bash: source <(trine completions bash)")]
     Completions {
         /// The shell

@@ -95,12 +95,12 @@ metrics! {
             "1 for the present health of the cluster: `healthy`, `degraded` or `unavailable`";
         following: Gauge[] "1 while the cluster follows another site or a server";
         source_lag_seconds: Gauge[] (if "the node follows another site or a server")
-            "The age of the newest state of the source that the node has in full";
+            "The replication lag: the age of the newest state of the source that the node has in full";
         paused: Gauge[] "1 if automatic repair is paused";
         caution: Gauge[] "1 while the cluster is cautious";
         avoided_zones: Gauge[] "The number of zones that are avoided";
         held_repairs: Gauge[] "The number of repairs that the observer or a pause holds";
-        observer_failures: Counter[] "The questions of this node that the observer has not answered";
+        observer_failures: Counter[] "The requests of this node that the observer has not answered";
         pending_restart: Gauge[] (if "the database is PostgreSQL")
             "1 if settings of the database have changed and need a restart";
         epoch: Gauge[] "The number of the present epoch";
@@ -118,10 +118,12 @@ metrics! {
     }
     "The store" {
         store_behind_seconds: Gauge[] kept (if "the cluster has a store and a primary")
-            "The age of the oldest log that the store lacks: what would be lost with all nodes";
+            "The archiving lag: the age of the oldest transaction log that is not in the store, and would be \
+             lost with all nodes";
         store_behind_bytes: Gauge[] (if "the cluster has a store and a primary")
-            "The log that the store lacks";
-        store_last_backup_timestamp_seconds: Gauge[] (if "the newest log in the store has a base backup")
+            "The amount of transaction log (WAL or binlog) that is not archived yet";
+        store_last_backup_timestamp_seconds: Gauge[]
+            (if "the newest transaction log in the store has a base backup")
             "When the newest base backup without a name began, as a Unix time";
         store_last_verified_timestamp_seconds: Gauge[] (if "a backup in the store was verified")
             "When a backup was last restored and checked, as a Unix time";
@@ -139,9 +141,9 @@ metrics! {
             "The metric of the autoscaling, divided by its target";
     }
     "Consensus and the lease" {
-        consensus_leader: Gauge[] "1 if the node leads consensus";
+        consensus_leader: Gauge[] "1 if the node is the Raft leader";
         consensus_has_leader: Gauge[] "1 if the node knows a leader that has a majority";
-        consensus_applied_index: Gauge[] "The number of log entries that the node has applied";
+        consensus_applied_index: Gauge[] "The number of Raft log entries that the node has applied";
         consensus_commit_seconds: Histogram[] kept "The time from a proposal of the node to its outcome";
         lease_seconds: Gauge[] "The length of the primary's lease";
         lease_renewal_seconds: Histogram[peer] kept
@@ -155,25 +157,27 @@ metrics! {
              `database`: its database failed. `disk`: its disk failed";
     }
     "Replication" {
-        streaming: Gauge[] "1 if the node is a standby that receives the primary's log";
+        streaming: Gauge[] "1 if the node is a standby that streams from the primary";
         sync_standbys: Gauge[] "The number of standbys in the sync rule";
         sync_acks_required: Gauge[] "How many of these standbys must have a commit before it is acknowledged";
         replication_lag_seconds: Gauge[] kept (if "the lag is known")
             "The age of the data that readers see on the node. 0 on the primary";
         replication_lag_bytes: Gauge[] kept (if "the lag is known")
-            "The log that the node does not have yet. 0 on the primary";
+            "The amount of transaction log that the node does not have yet. 0 on the primary";
         standby_lag_bytes: Gauge[standby, stage] kept
             (if "the node is the primary, and its database is PostgreSQL or on a volume")
-            "The log that was not `sent` to the standby yet (only PostgreSQL), and the log that the standby \
-             has not `flushed` or `replayed` yet";
+            "The amount of WAL or volume log that has not yet been `sent` to the standby (only PostgreSQL), \
+             or `flushed` or `replayed` by it";
         slot_retained_bytes: Gauge[slot] (if "the database is PostgreSQL and has slots")
-            "The log that the database keeps for a replication slot";
+            "The amount of WAL that is retained for a replication slot";
         slot_retained_max_bytes: Gauge[] (if "the database is PostgreSQL and has a limit")
-            "The most log that the database keeps for a replication slot. A slot that needs more is lost";
+            "The maximum amount of WAL that is retained for a replication slot. A slot that needs more is \
+             invalidated";
         rejoins: Counter[how]
-            "What the node did to get the primary's log: `follow` (it began to follow a primary), `rewind`, \
-             `rebuild`, or `clone` (it had no copy)";
-        copy_done_bytes: Gauge[] "The bytes of the copy that the node is making. 0: it makes none";
+            "How the node came to replicate from the primary: `follow` (it began to follow a primary), \
+             `rewind`, `rebuild`, or `clone` (it had no data)";
+        copy_done_bytes: Gauge[]
+            "The bytes copied so far while the node is cloned or rebuilt. 0: no copy is in progress";
         copy_total_bytes: Gauge[] "The size of this copy. 0: the size is not known";
     }
     "Endpoints" {
@@ -195,7 +199,7 @@ metrics! {
             "The bytes from clients (`in`) and to clients (`out`)";
         reader_wait_seconds: Histogram[]
             "How long the requests of strong readers have waited until their database had all commits";
-        reader_waits_failed: Counter[] "Those of these waits after which a session had to move or end";
+        reader_waits_failed: Counter[] "The waits of strong readers after which a session had to move or end";
         hold_seconds: Histogram[endpoint] kept
             "How long clients have waited for a database, of those that waited";
     }
@@ -218,10 +222,10 @@ metrics! {
     }
     "The machine" {
         time_seconds: Gauge[] "The clock of the node at the scrape, in seconds since the Unix epoch";
-        cpu_seconds: Counter[mode] kept "The time of all processors. `steal` went to other virtual machines";
+        cpu_seconds: Counter[mode] kept "The time of all CPUs. `steal` went to other virtual machines";
         memory_size_bytes: Gauge[] "The size of the memory";
         memory_available_bytes: Gauge[] kept "The memory that programs can still get";
-        swap_used_bytes: Gauge[] kept "The memory that was moved to the disk";
+        swap_used_bytes: Gauge[] kept "The swap space in use";
         filesystem_size_bytes: Gauge[what] "The size of the file system of a directory of the node";
         filesystem_free_bytes: Gauge[what] kept "The free space in this file system";
         filesystem_files_free: Gauge[what] (if "the file system has a limit")
@@ -248,15 +252,15 @@ metrics! {
         database_connections_max: Gauge[] (if "the database is PostgreSQL, MariaDB or MySQL")
             "The maximum number of connections";
         database_size_bytes: Gauge[] (if "the database is PostgreSQL, MariaDB or MySQL")
-            "The size of the data without the log";
+            "The size of the data without the transaction log";
         database_log_bytes: Gauge[] kept (if "the database has run since the start of the agent")
-            "The size of the log on the disk. On MariaDB and MySQL: of the binary log and of the log that \
-             was received";
+            "The size of the transaction log on disk: the WAL, the binlog and relay log, or a volume's log";
         database_log_generated_bytes: MeasuredCounter[] kept
             (if "the database has run since the start of the agent")
-            "The log that was written";
+            "The amount of transaction log that was written";
         database_transaction_age_ids: Gauge[] (if "the database is PostgreSQL")
-            "The transaction ids in use. PostgreSQL stops writes before there are 2 billion";
+            "The age of the oldest unfrozen transaction ID. PostgreSQL stops writes before the wraparound at \
+             2 billion";
         database_oldest_transaction_seconds: Gauge[] kept
             (if "the database is PostgreSQL, MariaDB or MySQL")
             "The age of the oldest open transaction. 0: no transaction is open";
@@ -271,7 +275,7 @@ metrics! {
         database_cache: MeasuredCounter[result] kept (if "the database is PostgreSQL, MariaDB or MySQL")
             "The pages that were found in the database's cache (`hit`) and not found there (`miss`)";
         flow_control_delay_seconds: Gauge[]
-            "How long flow control delays each commit, because no standby applies the log fast enough";
+            "How long flow control delays each commit, because no standby replays fast enough";
         commit_seconds: Gauge[part] kept
             (if "the node is the primary, and a commit was measured in the last 2 s")
             "How long a commit takes until it is on the primary's disk (`local`), and how long it then waits \
@@ -297,7 +301,7 @@ metrics! {
             "When the certificate of the `node`, `database` or `ca` expires, in seconds since the Unix epoch";
         collector_age_seconds: Gauge[collector]
             "The age of the figures of the `machine` and of the `database`, which are read in the background";
-        process_cpu_seconds: Counter[] kept "The processor time of the agent";
+        process_cpu_seconds: Counter[] kept "The CPU time of the agent";
         process_resident_memory_bytes: Gauge[] kept "The memory of the agent";
         process_open_fds: Gauge[] "The open files and sockets of the agent";
         process_start_time_seconds: Gauge[] "The start of the agent, in seconds since the Unix epoch";

@@ -16,24 +16,24 @@ pub(crate) enum UserCommand {
         /// The user only reads that database
         #[arg(long, requires = "database")]
         read_only: bool,
-        /// A further right
+        /// An additional privilege
         #[arg(long, value_name = "RIGHT", requires = "database")]
         grant: Option<Right>,
         #[command(flatten)]
         args: LoginArgs,
     },
-    /// Give a user a further right
+    /// Grant an additional privilege to a user
     Grant {
         /// The user
         name: String,
-        /// The right
+        /// The privilege
         right: Right,
         #[command(flatten)]
         target: ClusterArgs,
     },
     /// Show the users, and their databases
     List(ClusterArgs),
-    /// Give a user a new password; open sessions go on
+    /// Give a user a new password; open sessions continue
     Password(LoginArgs),
     /// Drop a user who owns no database
     Drop(NamedArgs),
@@ -80,7 +80,7 @@ pub(crate) struct NamedArgs {
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Right {
-    /// Read the stream of changes: logical replication, or the binary log
+    /// Read changes through logical replication or from the binlog
     ChangeData,
     /// On MySQL: list prepared XA transactions
     XaRecovery,
@@ -94,7 +94,7 @@ pub(crate) struct TopArgs {
     /// Cancel the statement of a session, such as n1/4711
     #[arg(long, value_name = "SESSION", conflicts_with = "end")]
     pub(crate) cancel: Option<String>,
-    /// End a session, and roll its transaction back
+    /// Terminate a session, and roll its transaction back
     #[arg(long, value_name = "SESSION")]
     pub(crate) end: Option<String>,
     #[command(flatten)]

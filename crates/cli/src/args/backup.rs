@@ -13,20 +13,19 @@ use super::setup::NodeSpec;
 use super::value;
 use crate::since::parse_time;
 
-pub(super) const BACKUP_HELP: &str = "\
-Make a base backup now, or look at the backups.
+pub(super) const BACKUP_HELP: &str = "Take a base backup now, or inspect the backups.
 
-A cluster with [store] in its trine.toml ships its log to the store every second, and makes a base backup \
-every day by itself. This command makes one more, and ends when the backup can be restored. A backup with a \
-name stays until you delete it.";
+A cluster with [store] in its trine.toml archives its transaction log (WAL or binlog) every second, and \
+takes a base backup every day. This command takes another one, and returns when the backup can be restored. \
+A backup with a name stays until you delete it.";
 
-pub(super) const RESTORE_HELP: &str = "\
-Restore any time from the store, into a new cluster or in place.
+pub(super) const RESTORE_HELP: &str = "Restore to a point in time (PITR) from the store, into a new cluster \
+or in place.
 
 A restore does not need the old cluster, and stops it only with --replace. After an interruption, run it \
-again: it goes on with what it has fetched. A new cluster has new passwords for app and for the agents; \
-`trine endpoints` shows them. All other accounts are as they were, and so is a password in the data of a \
-volume.
+again: it resumes with what it has already fetched. A new cluster has new passwords for app and for the \
+agents; `trine endpoints` shows them. All other accounts are as they were, and so is a password in the data \
+of a volume.
 
 On this machine:
   trine restore --from URL --key-file store.key --to '10 minutes ago' --dir DIR
@@ -38,9 +37,9 @@ For three machines, on the first of them:
 Into the directories that `trine init` has created, on the first node, before its agent starts:
   trine restore --from URL --key-file store.key
 
-With --in-place, the cluster itself goes back. It keeps its addresses, its certificates, and the passwords \
-of app and of the agents. All other accounts go back to the restored time, with their passwords. Each node \
-keeps its old data aside. For a local cluster:
+With --in-place, the existing cluster is restored. It keeps its addresses, its certificates, and the \
+passwords of app and of the agents. All other accounts go back to the restored time, with their passwords. \
+Each node keeps its old data aside. For a local cluster:
   trine restore --in-place --to TIME --yes CLUSTER --dir DIR
 
 On three machines: stop the agents. Then run this on one node; it says how the others join:
@@ -57,7 +56,7 @@ pub(crate) struct BackupArgs {
     /// Store all blocks, even those that an earlier backup has
     #[arg(long)]
     pub(crate) full: bool,
-    /// The node whose files are read [default: the node that ships the log]
+    /// The node whose files are read [default: the node that archives the transaction log]
     #[arg(long, value_name = "NAME", value_parser = value::node)]
     pub(crate) node: Option<NodeName>,
     #[command(flatten)]
@@ -105,7 +104,7 @@ pub(crate) struct VerifyBackupArgs {
     /// Restore the newest state into a scratch directory of the node, start it, and check it
     #[arg(long, conflicts_with = "from")]
     pub(crate) deep: bool,
-    /// The agent runs the command: end with the agent, and leave the processor to the database
+    /// The agent runs the command: exit with the agent, and leave the CPU to the database
     #[arg(long, hide = true, requires = "deep")]
     pub(crate) automatic: bool,
     #[command(flatten)]
@@ -126,7 +125,7 @@ pub(crate) struct ShowBackupArgs {
 pub(crate) struct DeleteBackupArgs {
     /// The name of the backup
     pub(crate) name: String,
-    /// Confirm that the backup is deleted for ever
+    /// Confirm that the backup is deleted permanently
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
@@ -147,8 +146,9 @@ pub(crate) struct RestoreArgs {
     /// The old cluster's name, or its directory in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a position (16/B374D848, or position:3:57),
-    /// name:BACKUP, or event:NUMBER for the time just before an event [default for a new cluster: latest]
+    /// latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), an LSN (16/B374D848), a position
+    /// (position:3:57), name:BACKUP, or event:NUMBER for the time just before an event [default for a new
+    /// cluster: latest]
     #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
     pub(crate) to: Option<RestoreTo>,
     /// For event:NUMBER: the directory of a node of the old cluster [default: the node itself]
@@ -177,14 +177,14 @@ pub(crate) struct RestoreArgs {
     /// --in-place [default: /var/lib/trine/trine.toml]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// Take unchanged blocks from this old copy, which is only read: a node's directory data, or volume
+    /// Reuse unchanged blocks from this old data directory (a node's data/ or volume/), which is only read
     #[arg(long, value_name = "DIR", conflicts_with = "in_place")]
     pub(crate) delta: Option<PathBuf>,
     /// Take the place of the old cluster with this name: through the store, stop its writes if it still runs
     /// or comes back. Needed to use its name and its store. Never add this to a rehearsal
     #[arg(long, value_name = "CLUSTER", conflicts_with = "join")]
     pub(crate) replace: Option<String>,
-    /// Set the cluster itself back. Later commits are then only in the old data and in the store
+    /// Restore the existing cluster. Later commits are then only in the old data and in the store
     #[arg(long)]
     pub(crate) in_place: bool,
     /// Refuse a --cluster that a later restore in place has replaced
@@ -193,7 +193,7 @@ pub(crate) struct RestoreArgs {
     /// Confirm --in-place with the cluster's name
     #[arg(long, value_name = "CLUSTER", requires = "in_place")]
     pub(crate) yes: Option<String>,
-    /// Let this node join the restore in place that another node has made, and printed this number for
+    /// Let this node join a restore in place, with the number that the restored node has printed
     #[arg(long, value_name = "NUMBER", requires = "in_place")]
     #[arg(conflicts_with_all = ["dir", "from", "cluster", "to", "events_in", "dry_run"])]
     pub(crate) join: Option<u64>,
@@ -246,8 +246,8 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
     if let Some(offset) = after("position", text).and_then(|text| OffsetUnit::Transactions.parse(text)) {
         return Ok(RestoreTarget::Offset(offset));
     }
-    let forms = "this form is not known: use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), a \
-                 position (16/B374D848, or position:3:57), or name:BACKUP";
+    let forms = "this form is not known: use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), an \
+                 LSN (16/B374D848), a position (position:3:57), or name:BACKUP";
     let time = parse_time(text, &jiff::ZonedDateTime::now()).ok_or(forms)??;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));

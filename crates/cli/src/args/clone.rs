@@ -42,7 +42,8 @@ pub(crate) struct CloneArgs {
     /// The parent's name, or its directory in the store, if the key opens several
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// latest, a time, a position, name:BACKUP or event:NUMBER, as for `trine restore` [default: latest]
+    /// latest, a time, an LSN or position, name:BACKUP or event:NUMBER, as for `trine restore` [default:
+    /// latest]
     #[arg(long, value_name = "TARGET", value_parser = parse_restore_to)]
     pub(crate) to: Option<RestoreTo>,
     /// For event:NUMBER: the directory of a node of the parent [default with --of: the parent's node]
@@ -90,7 +91,7 @@ pub(crate) struct CloneFilesArgs {
     pub(crate) node_dir: PathBuf,
     /// The mount point
     pub(crate) at: PathBuf,
-    /// Serve the files for the replay of the log
+    /// Serve the files for the replay of the transaction log
     #[arg(long)]
     pub(crate) preparing: bool,
 }

@@ -14,14 +14,14 @@ Restore a dump, so that every node gets the data.
 The dump is restored on the primary as a superuser, and every commit waits for the standbys as usual. For a \
 real cluster, run this on the primary's machine, as a user who can read the node's secrets.toml.
 
-MariaDB and MySQL: statements for the binary log of the server that wrote the dump are left out, and so are \
-its accounts (the database mysql). By default, MySQL's dumps switch the binary log off: restored by hand, \
-the data would be on one node only. Each line that is left out is named.
+MariaDB and MySQL: statements for the binlog of the server that wrote the dump are left out, and so are its \
+accounts (the database mysql). By default, MySQL's dumps switch the binlog off: restored by hand, the data \
+would be on one node only. Each line that is left out is named.
 
 PostgreSQL: SQL goes through psql, other formats (pg_dump -Fc, -Ft, or a directory of -Fd) through pg_restore.
 
-Exit 1: there was an error. The command ends at the first error, and names its line. Everything before this \
-line was restored.";
+The command stops at the first error, names its line, and exits with code 1. Everything before this line was \
+restored.";
 
 #[derive(Debug, Args)]
 pub(crate) struct ImportArgs {
@@ -40,7 +40,7 @@ pub(crate) struct ImportArgs {
     /// superuser]
     #[arg(long, value_name = "ROLE")]
     pub(crate) role: Option<String>,
-    /// Also copy the accounts of this running server, with their passwords and rights
+    /// Also copy the accounts of this running server, with their passwords and privileges
     #[arg(long, value_name = "URL")]
     pub(crate) accounts_from: Option<String>,
 }
@@ -53,7 +53,7 @@ pub(crate) struct ExamineArgs {
     /// The directory of the database's programs that the cluster will use [default: found by trine]
     #[arg(long, value_name = "DIR")]
     pub(crate) bin_dir: Option<PathBuf>,
-    /// With PostgreSQL: examine it for subscriptions, even if streaming would do
+    /// With PostgreSQL: check for logical replication, even if streaming replication is possible
     #[arg(long)]
     pub(crate) logical: bool,
     /// Print JSON
@@ -71,9 +71,9 @@ trine sql < FILE.
 
 First, the command says on stderr which node this is, and whether its database is the primary or a standby. \
 A standby can only be read. A switchover ends the shell's session on the primary as soon as it runs no DDL: \
-an open transaction is undone.
+an open transaction is rolled back.
 
-Exit code: that of the shell. If the shell can't be started, or the database does not answer: 1.";
+The exit code is that of the shell, or 1 if the shell can't be started or the database does not answer.";
 
 #[derive(Debug, Args)]
 pub(crate) struct SqlArgs {

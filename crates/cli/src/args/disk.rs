@@ -10,7 +10,7 @@ use trine_protocol::NodeName;
 pub(crate) enum DiskCommand {
     /// Show where this node's disks are, and whether they are there
     List(DiskNodeArgs),
-    /// Let this node use a new disk in the place of one that is lost
+    /// Let this node use a new disk instead of a lost one
     Accept(AcceptDiskArgs),
 }
 
@@ -37,10 +37,10 @@ pub(crate) struct AcceptDiskArgs {
     /// Where the new data or log disk is, if not where the old one was
     #[arg(long, value_name = "DIR")]
     pub(crate) at: Option<PathBuf>,
-    /// Use no disk of its own any more, but the node directory
+    /// Use the node directory instead of a separate disk
     #[arg(long, conflicts_with = "at")]
     pub(crate) plain: bool,
-    /// Also if the new place has files of this node, or the old disk still works
+    /// Proceed even if the new location has files of this node, or the old disk still works
     #[arg(long)]
     pub(crate) yes: bool,
     /// Only check, and change nothing

@@ -69,8 +69,8 @@ pub(crate) struct UpArgs {
     /// Remove a setting from each node's trine.toml, such as engine.parameters.work_mem; may be repeated
     #[arg(long, value_name = "KEY")]
     pub(crate) unset: Vec<String>,
-    /// Use this data directory as the first copy. Shut its database down cleanly first. The data directory is
-    /// moved into the cluster's directory; for a volume, it is copied
+    /// Start the cluster from this data directory. Shut its database down cleanly first. The data directory
+    /// is moved into the cluster's directory; for a volume, it is copied
     #[arg(long, value_name = "DIR")]
     pub(crate) adopt: Option<PathBuf>,
     /// How long to wait until the cluster is healthy, in seconds or with a unit (5m)

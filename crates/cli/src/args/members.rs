@@ -43,7 +43,7 @@ pub(crate) struct NewMachineArgs {
     /// directory]
     #[arg(long, value_name = "DIR")]
     pub(crate) ca_dir: Option<PathBuf>,
-    /// For the agent, which has shut out the old machine itself: only print the file for the new one
+    /// For the agent, which has already locked out the old machine: only print the file for the new one
     #[arg(long, hide = true)]
     pub(crate) print_file: bool,
     #[command(flatten)]

@@ -19,9 +19,9 @@ pub(super) const ALARMS_HELP: &str = "\
 Show what is wrong with the cluster, and what is known about it.
 
 When something goes wrong, every node checks its disk, its endpoint, and the agents and databases of the \
-others. What lasts becomes an alarm (!): after 5 s without a primary, 30 s in which commits wait, 60 s \
-without a node, and at once if a disk is nearly full. What is over earlier is only an event. `?` marks what \
-is still being investigated.";
+others. A problem that persists becomes an alarm (!): after 5 s without a primary, 30 s in which commits \
+wait, 60 s without a node, and at once if a disk is nearly full. One that clears earlier leaves only an \
+event. `?` marks what is still being investigated.";
 
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true)]
@@ -34,7 +34,7 @@ pub(crate) struct AlarmsArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmsCommand {
-    /// Tell the others that you take care of an alarm
+    /// Tell other operators that you are handling an alarm
     Acknowledge(AcknowledgeArgs),
 }
 
@@ -61,7 +61,7 @@ alarm has the lowest severity that the target gets, so it may page people.
 
 Any node may have to tell people about an alarm. So run the test once for each node: --api URL.
 
-Exit 0: all targets have accepted the test. Exit 1: at least one has not.";
+The exit code is 0 if all targets have accepted the test, and 1 otherwise.";
 
 #[derive(Debug, Args)]
 pub(crate) struct NotifyTestArgs {
@@ -129,11 +129,11 @@ database has started; roles whose commits wait for no standby; accounts that can
 different versions of trine; disks with less than 10 % of free space. For a database on a volume, only the \
 last two are checked.
 
-A warning: something can be lost, or a recovery takes long, when a node is lost. A note: this may be \
-intended.
+A warning means that losing a node can lose data, or make recovery slow. A note describes something that may \
+be intended.
 
-Exit 0: the check is done, whatever it has found (with --json, count the findings). A node that could not be \
-examined is a warning, too. Exit 1: no node could be examined.";
+The exit code is 0 whatever the check has found (with --json, count the findings), and 1 if no node could be \
+examined. Otherwise, each node that could not be examined is reported as a warning.";
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
@@ -141,21 +141,19 @@ pub(crate) struct DoctorArgs {
     pub(crate) target: ClusterArgs,
 }
 
-pub(super) const VERIFY_HELP: &str = "\
-Compare the content of all copies with each other. Clients can write meanwhile.
+pub(super) const VERIFY_HELP: &str = "Compare the data of all nodes. Clients can write meanwhile.
 
-PostgreSQL's copies are compared by their pages, those of MariaDB and MySQL by their rows, indexes and \
-definitions, and volumes by their files. If two equal copies differ from the third, the third is repaired or \
-rebuilt; if that is the primary, another node takes over first. Any other difference raises an alarm, and \
-`trine doctor` says what to do.
+PostgreSQL is compared by pages, MariaDB and MySQL by rows, indexes and definitions, and volumes by files. \
+If two nodes agree and the third differs, the third is repaired or rebuilt; if that is the primary, another \
+node takes over first. Any other difference raises an alarm, and `trine doctor` says what to do.
 
 The cluster also compares by itself, slowly: after a crash, and once a day (engine.verify_every_h), or \
 once a week for a volume (volume.verify_every_h).
 
-Exit 0: all copies are equal (again). Exit 1: a difference remains, or the comparison is not complete. \
-Ctrl-C ends the waiting, not the comparison.
+The exit code is 0 if all nodes have the same data, possibly after a repair, and 1 if a difference remains \
+or the comparison is incomplete. Ctrl-C stops waiting, but the comparison continues.
 
-A cluster that repeats the rows of a server first compares itself with this server.";
+During a migration by logical or binlog replication, the cluster first compares itself with the source.";
 
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArgs {

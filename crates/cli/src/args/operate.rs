@@ -21,7 +21,7 @@ pub(crate) struct RequestArgs {
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
     pub(crate) options: RequestArgs,
-    /// The new primary [default: the node whose data reaches furthest]
+    /// The new primary [default: the most advanced node]
     #[arg(long, value_name = "NODE", value_parser = value::node)]
     pub(crate) to: Option<NodeName>,
     /// Continue even if acknowledged commits may be lost: shows an estimate, then asks for confirmation
@@ -30,7 +30,7 @@ pub(crate) struct FailoverArgs {
     /// Do not ask for confirmation
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) yes: bool,
-    /// Do not take from the store the commits that the new primary lacks: they are lost
+    /// Do not replay the commits that the new primary lacks from the store; they are lost
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) ignore_store: bool,
     /// Let a primary without a standby take writes, until a standby is back [default: it only answers reads]
@@ -68,10 +68,10 @@ With --run, your own command takes the place of these steps, to measure any faul
 cable, power off a machine, patch a host. The step lasts until the command has ended and the cluster has \
 been healthy for 3 s. The command's output goes to stderr.
 
-The drill is refused (exit 3) if the cluster is not healthy, another request is under way, there is an \
-alarm, or too few standbys would be left. Exit 1: a row was lost, a pause was longer than its aim, the \
-cluster did not become healthy, or the command of --run failed. Ctrl-C ends the drill and this command: the \
-schema is dropped, and the results so far are shown.";
+The drill is refused (exit code 3) if the cluster is not healthy, another request is under way, there is an \
+alarm, or too few standbys would be left. The exit code is 1 if a row was lost, a pause was longer than its \
+aim, the cluster did not become healthy, or the command of --run failed. Ctrl-C ends the drill and this \
+command: the schema is dropped, and the results so far are shown.";
 
 #[derive(Debug, Args)]
 pub(crate) struct DrillArgs {
@@ -80,7 +80,7 @@ pub(crate) struct DrillArgs {
     /// Include the primary: a switchover, then its database is killed. Asks for confirmation
     #[arg(long, group = "asks")]
     pub(crate) primary: bool,
-    /// Run this shell command in the place of the drill's own steps. Asks for confirmation
+    /// Run this shell command instead of the drill's own steps. Asks for confirmation
     #[arg(long, value_name = "COMMAND", group = "asks", conflicts_with_all = ["primary", "node"])]
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub(crate) run: Option<String>,
@@ -124,7 +124,7 @@ pub(crate) enum NodeCommand {
     Remove(RemoveNodesArgs),
     /// Give a stopped node another address; it keeps its data
     Move(MoveNodeArgs),
-    /// Copy the primary's data to a node again; the old copy stays until the new one is complete
+    /// Copy the primary's data to a node again; its old data directory stays until the new one is complete
     Rebuild(RebuildArgs),
     /// Give a node another machine (--address), or let it join again after its state was lost
     Replace(NewMachineArgs),

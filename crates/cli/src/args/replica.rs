@@ -10,13 +10,14 @@ use super::value;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "A read replica")]
 pub(crate) struct ReplicaArgs {
-    /// Run a read-only copy that follows the log in the store
+    /// Run a read replica, which replays the transaction log from the store
     #[arg(long, group = "from_store", requires_all = ["store", "key_file"])]
     pub(crate) replica: bool,
     /// The replica's name [default: from its address]
     #[arg(long, requires = "replica", conflicts_with = "solo", value_parser = value::node)]
     pub(crate) name: Option<NodeName>,
-    /// The API of a node; may be repeated. The reader endpoints of the cluster then lead to this replica
+    /// The API of a node; may be repeated. The reader endpoints of the cluster then route clients to this
+    /// replica
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with = "solo")]
     #[arg(requires_all = ["replica", "token_file", "ca"])]
     pub(crate) api: Vec<String>,

@@ -28,7 +28,7 @@ pub(crate) enum RotateCommand {
         #[command(flatten)]
         issuer: IssuerArgs,
     },
-    /// Replace the CA and all certificates, or go on with an unfinished replacement
+    /// Replace the CA and all certificates, or resume an unfinished replacement
     Ca {
         /// Stop when the nodes trust both CAs, so that clients can get the new ca.pem
         #[arg(long)]

@@ -73,7 +73,7 @@ pub(crate) struct PrepareArgs {
     /// The node directory
     #[arg(long, value_name = "DIR", default_value = super::OWN_DIR)]
     pub(crate) dir: PathBuf,
-    /// If this file exists, the node may found the cluster, and the file is deleted. Give it to one node
+    /// If this file exists, the node may bootstrap the cluster, and the file is deleted. Give it to one node
     #[arg(long, value_name = "FILE")]
     pub(crate) seed: Option<PathBuf>,
     /// A further name for the node's first certificate, such as that of a load balancer; may be repeated

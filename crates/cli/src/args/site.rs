@@ -7,17 +7,18 @@ use clap::Args;
 use super::cluster::ClusterArgs;
 use super::value;
 
-pub(super) const PROMOTE_HELP: &str = "\
-Let a cluster that follows take writes.
+pub(super) const PROMOTE_HELP: &str =
+    "Promote a second site, or perform the cutover of a migration, so that \
+the cluster accepts writes.
 
-The command is refused (exit 3) while the source may get further changes, or while anything is missing. Run \
-`trine demote` on the other site, or stop the writers of the old server: `trine status` says what is in the \
-way. For the shortest pause, start the command with --wait before you do so.
+The command is refused (exit code 3) while the source can still be written to, or while anything is missing. \
+Run `trine demote` on the other site, or stop writes on the old server: `trine status` says what blocks the \
+promotion. For the shortest pause, start the command with --wait before you do so.
 
-A cluster that repeats the rows of a server must have compared itself with it. The command waits for this \
-comparison, and --dry-run estimates the pause.
+With logical or binlog replication, the cluster must first compare itself with the source. The command waits \
+for this comparison, and --dry-run estimates the pause.
 
-On a site that is being demoted, the command calls the demotion off.";
+On a site that is being demoted, the command cancels the demotion.";
 
 #[derive(Debug, Args)]
 pub(crate) struct PromoteArgs {
@@ -26,10 +27,10 @@ pub(crate) struct PromoteArgs {
     /// The source is lost: promote without its last changes
     #[arg(long)]
     pub(crate) accept_data_loss: bool,
-    /// Promote although the cluster differs from the old server in what `trine verify` lists now
+    /// Promote despite the differences from the source that `trine verify` currently lists
     #[arg(long, conflicts_with = "accept_data_loss")]
     pub(crate) accept_differences: bool,
-    /// Lead with the copies as they are, without the store. The other site must then be created anew
+    /// Promote with the data that the nodes have, without the store. The other site must then be recreated
     #[arg(long, requires = "accept_data_loss")]
     pub(crate) ignore_store: bool,
     /// If only one node is left: take writes without a standby, until one is back
@@ -47,10 +48,10 @@ pub(crate) struct FollowArgs {
     /// Let other sites follow this cluster: its passwords go into the store, encrypted
     #[arg(long)]
     pub(crate) allow: bool,
-    /// Give the move from a server up, and remove what it has made there
+    /// Cancel the migration, and remove what it has created on the source
     #[arg(long, conflicts_with = "allow")]
     pub(crate) cancel: bool,
-    /// Give the cluster's copy of a server up, and copy the server again
+    /// Discard the migrated data, and repeat the initial copy
     #[arg(long, conflicts_with_all = ["allow", "cancel"])]
     pub(crate) copy_again: bool,
 }
@@ -59,10 +60,10 @@ pub(crate) struct FollowArgs {
 pub(crate) struct SiteArgs {
     #[command(flatten)]
     pub(crate) target: ClusterArgs,
-    /// Only say what the command would do, or what is in its way
+    /// Only say what the command would do, or what blocks it
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// How long to wait for what is in the way
+    /// How long to wait until nothing blocks the command
     #[arg(long, default_value = "5s", value_name = "TIME", value_parser = value::seconds)]
     pub(crate) wait: u64,
     /// How long to wait for the result
@@ -82,10 +83,10 @@ pub(crate) struct SourceArgs {
     /// With a store of several clusters: the name or the id of the one to follow
     #[arg(long = "source", value_name = "NAME", requires = "key_file")]
     pub(crate) source_cluster: Option<String>,
-    /// With PostgreSQL: move by subscriptions, even if streaming would do
+    /// With PostgreSQL: migrate by logical replication, even if streaming replication is possible
     #[arg(long, requires = "follow", conflicts_with = "key_file")]
     pub(crate) logical: bool,
-    /// With PostgreSQL: leave this database behind. Can be repeated
+    /// With PostgreSQL: do not migrate this database; may be repeated
     #[arg(long, value_name = "NAME", requires = "follow", conflicts_with = "key_file")]
     pub(crate) exclude_database: Vec<String>,
 }

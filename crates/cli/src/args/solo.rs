@@ -19,8 +19,8 @@ lost. The commits of about the last second are lost with a machine.
   trine store init --store URL --key-file store.key      # once
   trine agent --solo --store URL --key-file store.key
 
-A read replica: a read-only copy without a vote, which follows the log in a cluster's store. Clients connect \
-to its port 6433.
+A read replica: a read-only database without a vote, which replays the transaction log from a cluster's \
+store. Clients connect to its port 6433.
   trine agent --replica --store URL --key-file store.key";
 
 #[derive(Debug, Args)]
@@ -53,14 +53,14 @@ pub(crate) struct SoloArgs {
     #[arg(long, value_name = "MS", default_value_t = 5000, requires = "solo", conflicts_with = "replica")]
     #[arg(value_parser = value::millis_within::<1000, 600_000>)]
     pub(crate) lease_ms: u64,
-    /// Answer clients however far the store is behind. A lost machine may then lose more than a lease and an
-    /// interval
+    /// Answer clients however far archiving lags. Losing the machine may then lose the commits of more than
+    /// one lease and one archiving interval
     #[arg(long, requires = "solo", conflicts_with = "replica")]
     pub(crate) allow_store_lag: bool,
     /// One setting of trine.toml, such as store.interval_ms=500; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "from_store")]
     pub(crate) set: Vec<String>,
-    /// Start although the store has lost a part of its log
+    /// Start although the store has lost a part of the transaction log
     #[arg(long, requires = "solo", conflicts_with = "replica")]
     pub(crate) accept_data_loss: bool,
 }

@@ -44,7 +44,7 @@ pub(crate) struct SetArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct UnsetArgs {
-    /// The keys that get the value of trine.toml again, or their default
+    /// The keys to reset to their value in trine.toml, or to their default
     #[arg(required = true, value_name = "KEY")]
     pub(crate) keys: Vec<String>,
     #[command(flatten)]

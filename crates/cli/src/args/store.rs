@@ -9,8 +9,8 @@ use trine_store::{RestoreTarget, StoreUrl};
 use super::backup::{KeyFileArgs, StoreArgs, parse_target};
 use crate::since::{parse_duration, parse_since};
 
-const COPY_HELP: &str = "\
-Copy the backups and the log into another store, for example in another region.
+const COPY_HELP: &str = "Copy the base backups and the archived transaction log into another store, for \
+example in another region.
 
 The command copies only what the other store lacks, so run it again after an interruption, or regularly. It \
 deletes nothing. The same key opens the copy.";
@@ -21,20 +21,21 @@ Let old backups expire, and delete what has expired a day ago.
 The agents do this after each base backup, if their credentials allow deleting. Otherwise run this command \
 every day, with other credentials. The settings come from [store] in the trine.toml.";
 
-const INIT_HELP: &str = "\
-Create the place of a group of one in a store, and a key file that is bound to it.
+const INIT_HELP: &str =
+    "Create the directory for a group of one in a store, and a key file that is bound to \
+it.
 
-Only in this place does `trine agent --solo` create a database. It refuses a bare mount point, another \
+`trine agent --solo` creates a database only in this directory. It refuses a bare mount point, another \
 prefix and another name. If the group and its key file exist, the command binds this file.";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreCommand {
-    /// Create the place of a group of one, and a key that is bound to it
+    /// Create the store directory for a group of one, and a key that is bound to it
     #[command(long_about = INIT_HELP)]
     Init(InitStoreArgs),
     /// Test the store's requests, and that the key opens it
     Check(StoreArgs),
-    /// Copy the backups and the log into another store
+    /// Copy the base backups and the archived transaction log into another store
     #[command(long_about = COPY_HELP)]
     Copy(CopyStoreArgs),
     /// Let old backups expire, and delete what has expired a day ago

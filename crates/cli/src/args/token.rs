@@ -30,7 +30,7 @@ pub(crate) enum TokenCommand {
     },
     /// Show the names, roles and times of the tokens
     List(ClusterArgs),
-    /// End a token now, with its console sessions
+    /// Revoke a token now, and end its console sessions
     Revoke(TokenArgs),
 }
 

@@ -5,8 +5,8 @@ use clap::Args;
 use super::cluster::ClusterArgs;
 use super::value;
 
-pub(super) const UPGRADE_HELP: &str = "\
-Bring the installed versions of trine and of the database into use.
+pub(super) const UPGRADE_HELP: &str = "Upgrade the cluster to the installed versions of trine and of the \
+database.
 
 Install them on every node first, or give each node an upgrade.command. The standbys restart one after the \
 other. Then comes one switchover, and the former primary restarts. The upgrade stops at the first node that \
@@ -31,7 +31,7 @@ pub(crate) struct UpgradeArgs {
     /// Begin in the next maintenance.window
     #[arg(long)]
     pub(crate) in_window: bool,
-    /// End the upgrade that waits or is under way
+    /// Cancel the upgrade that is scheduled or in progress
     #[arg(long, conflicts_with_all = ["dry_run", "in_window"])]
     pub(crate) cancel: bool,
     /// Do not ask for confirmation

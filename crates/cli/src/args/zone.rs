@@ -10,7 +10,7 @@ use super::value;
 pub(crate) enum ZoneCommand {
     /// Show the zones with their nodes, and which are avoided
     List(ClusterArgs),
-    /// Move the primary and the readers out of a zone for a time; its copies and votes stay
+    /// Move the primary and the readers out of a zone for a time; its nodes keep their data and votes
     Avoid {
         #[command(flatten)]
         args: ZoneArgs,

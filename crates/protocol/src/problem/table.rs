@@ -68,70 +68,79 @@ macro_rules! table {
 // within 60, and peaks of load are shorter than 180. With 0, whoever finds the problem has waited enough.
 table! {
     NoPrimary "no-primary" Cluster Critical 5 degrades:
-        "Wait if nodes still apply their log. Otherwise bring a missing node back. Only if they are gone for \
-         good, run `trine failover --accept-data-loss`: it first shows what would be lost."
+        "If nodes are still replaying their transaction log, wait. Otherwise bring a missing node back. Only \
+         if the nodes are gone for good, run `trine failover --accept-data-loss`: it first shows what would \
+         be lost."
     NoMajority "no-majority" Cluster Critical 30 degrades: "Repair the network, or start the other nodes."
     NotOpen "not-open" Cluster Critical 30 degrades: "Check the states of the standbys, and their logs."
     TooFewStandbys "too-few-standbys" Cluster Critical 30 degrades:
-        "Start the machine or the agent of a missing standby. Commits then go on by themselves."
+        "Start the machine or the agent of a missing standby. Commits then resume automatically."
     LastSurvivor "last-survivor" Cluster Critical 0 degrades: "Bring a standby back, or replace its machine."
-    WritesAlone "writes-alone" Cluster Critical 0 degrades: "Bring a standby back: new commits have one copy."
+    WritesAlone "writes-alone" Cluster Critical 0 degrades:
+        "Bring a standby back: new commits are not replicated."
     WriterEndpoint "writer-endpoint" Cluster Critical 60 degrades:
-        "If a primary runs, see whether it has connections left."
+        "If a primary runs, check whether all of its connections are in use."
     AgentUnreachable "agent-unreachable" Node Warning 60 degrades:
         "See whether the machine of NODE runs and has a network. Then start its agent. If the machine is \
          gone for good, prepare a new one, and run `trine node replace NODE`."
     NotJoined "not-joined" Node Warning 60 degrades: "Start the agent on NODE. If it runs, read its log."
     Link "link" Pair Warning 60: "Check these links for delay and loss. Ports 6401 and 6500 must be open."
     Slow "slow" Node Warning 0 degrades:
-        "Check the part of NODE that the text names. `trine switchover` moves a primary that stays."
+        "Check the part of NODE that the message names. If it remains the primary, run `trine switchover`."
     MemberLists "member-lists" Pair Warning 60:
         "Make [[members]] in trine.toml the same on both nodes, and restart their agents."
-    Settings "settings-differ" Node Warning 60: "Run the command in the text, or correct trine.toml on NODE."
+    Settings "settings-differ" Node Warning 60:
+        "Run the command in the message, or correct trine.toml on NODE."
     DiskSpace "disk-space" Node Critical 0 degrades: "Free some space on NODE, or give it a larger disk."
-    DiskMissing "disk-missing" Node Warning 0 degrades: "Mount the disk on NODE, which then goes on."
+    DiskMissing "disk-missing" Node Warning 0 degrades: "Mount the disk on NODE, and the node continues."
     Disk "disk-fails" Node Warning 60 degrades:
-        "Check the disk of NODE that the text names. The node rejoins when it works again, or is replaced."
-    GoalFails "goal-fails" Node Warning 60: "Solve what the text names. The agent tries again by itself."
-    CannotLead "cannot-lead" Node Warning 60: "Solve what the text names. Only another node can lead now."
-    Database "database" Node Warning 0 degrades: "The text says what the database of NODE needs."
+        "Check the disk of NODE that the message names. The node rejoins when it works again, or is replaced."
+    GoalFails "goal-fails" Node Warning 60:
+        "Fix the problem that the message names. The agent retries automatically."
+    CannotLead "cannot-lead" Node Warning 60:
+        "Fix the problem that the message names. Until then, this node can't be promoted."
+    Database "database" Node Warning 0 degrades: "The message says what the database of NODE needs."
     DatabaseFails "database-fails" Cluster Critical 0 degrades:
-        "Read the end of log/database.log on the node that the text names."
+        "Read the end of log/database.log on the node that the message names."
     NotReady "database-not-ready" Node Warning 60:
-        "Wait if NODE still applies its log. Otherwise its log/database.log says what the start waits for."
+        "If NODE is still replaying its transaction log, wait. Otherwise its log/database.log says what the \
+         database is waiting for."
     Unwell "database-unwell" Node Warning 60:
         "See what keeps the database of NODE busy, and read the end of its log/database.log."
     StandbyLost "standby-lost" Node Warning 60 degrades:
-        "If a copy is under way, wait. Otherwise read the end of log/database.log on NODE. A rebuild gives \
-         NODE a new copy."
+        "If a rebuild is in progress, wait. Otherwise read the end of log/database.log on NODE, and rebuild \
+         the node if necessary."
     ReplayStuck "replay-stuck" Node Warning 0 degrades:
-        "If the text has an error of the database, see docs/emergencies.md. Otherwise look for a paused \
-         replay on NODE, or for a long query there that holds it up."
+        "If the message quotes a database error, see docs/emergencies.md. Otherwise look for a paused replay \
+         on NODE, or for a long query there that holds it up."
     Lag "lag" Node Warning 180 degrades: "Look for a slow disk on NODE, or for a bulk write."
     CopiesDiffer "copies-differ" Node Critical 0 degrades:
-        "Run `trine doctor`: it says which tables differ. Decide which copy is right before a rebuild."
+        "Run `trine doctor`: it says which tables differ. Decide which node's data is right before you \
+         rebuild one."
     Collation "collation-differs" Node Warning 60:
-        "Give all nodes the same release of the operating system. To go on with that of NODE, run `trine \
+        "Give all nodes the same release of the operating system. To continue with that of NODE, run `trine \
          switchover --to NODE`: clients then wait for a check of the indexes on text."
     ExposedAccounts "exposed-accounts" Cluster Warning 0:
-        "Give the clients that use these accounts others for '%'. Then let the accounts' hosts count."
+        "Create accounts for '%' for the clients that use these accounts. Then enforce account hosts with \
+         endpoint.account_hosts."
     Store "store" Node Warning 60 degrades: "The backups are at risk. Run `trine store check` on NODE."
     TwoWriters "two-writers" Cluster Critical 0 degrades:
         "Point all clients at one of the two writers, and stop the other. Keep its data: it has commits that \
          the first lacks."
-    Replicas "replicas" Cluster Warning 60 degrades: "Read the log of the read replica that the text names."
+    Replicas "replicas" Cluster Warning 60 degrades:
+        "Read the log of the read replica that the message names."
     Autoscaling "autoscaling" Cluster Warning 60 degrades: "Check the hooks and settings of [autoscaling]."
-    CertificateExpiry "certificate-expiry" Node Warning 0: "Run the command that the text names."
+    CertificateExpiry "certificate-expiry" Node Warning 0: "Run the command that the message names."
     CertificateExpiryClose "certificate-expiry-close" Node Critical 0 degrades:
-        "Run the command that the text names now: NODE will be cut off."
+        "Run the command that the message names now: NODE will be cut off."
     CertificateFiles "certificate-files" Node Warning 60: "Correct the files on NODE before it restarts."
     Caution "caution" Cluster Warning 60:
         "Look for a common cause of the failures. Then repair the nodes, or run `trine resume`."
     Replacement "replacement-stopped" Cluster Warning 0 degrades:
-        "Repair what the text names, and the cluster tries again. Or run the command in the text."
+        "Fix the problem that the message names, and the cluster retries. Or run the command in the message."
     Rollout "rollout-stopped" Cluster Warning 180:
-        "Repair what the text names, or go back with `trine settings --revert`."
-    DnsUpdate "dns-update-fails" Cluster Warning 60 degrades: "Check the other DNS server and the key."
+        "Fix the problem that the message names, or roll back with `trine settings --revert`."
+    DnsUpdate "dns-update-fails" Cluster Warning 60 degrades: "Check the external DNS server and the key."
     Notifications "notifications-waiting" Cluster Warning 60: "Check the target with `trine notify test`."
-    Other "other" Pair Warning 60: "Read the log of the node that the text names."
+    Other "other" Pair Warning 60: "Read the log of the node that the message names."
 }
