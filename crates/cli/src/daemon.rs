@@ -166,7 +166,7 @@ fn start_log_rotation(folder: PathBuf) -> std::io::Result<()> {
             std::thread::sleep(Duration::from_secs(1));
             for log in LOGS.map(|name| folder.join(name)) {
                 if let Err(error) = trine_platform::rotate_open_log(&log) {
-                    tracing::warn!(log = %log.display(), %error, "a large log was not rotated");
+                    tracing::warn!(log = %log.display(), %error, "a large log file was not rotated");
                 }
             }
         }

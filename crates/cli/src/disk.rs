@@ -98,7 +98,7 @@ fn accept(args: &AcceptDiskArgs) -> CliResult {
     }
     if role == DiskRole::State && args.at.is_some() {
         return Err(Failure::wrong_use(
-            "--at is for data and log: mount or link the disk at the directory state",
+            "--at is for data and log: mount or link the disk at the state/ directory",
         ));
     }
     let config = node_config(&args.target)?;

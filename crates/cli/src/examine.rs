@@ -26,7 +26,7 @@ pub(crate) async fn examine(args: &ExamineArgs) -> CliResult {
     }
     if warnings > 0 {
         return Err(Failure::failed(
-            "mend the warnings before the move, or accept them; nothing was changed",
+            "fix the warnings before the migration, or accept them; nothing was changed",
         ));
     }
     print::note("no warnings; nothing was changed");

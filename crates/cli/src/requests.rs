@@ -146,10 +146,10 @@ fn store_has_more(end: &str) -> Failure {
         .add_hint(format!("if they are lost for ever, restore in place with --to latest --cluster {end}"))
         .add_hint("--ignore-store goes on with the old data: if they still run, there are two primaries");
     }
-    Failure::not_safe(format!("the store has log up to {end}, which this failover would lose"))
-        .hint("nothing was changed; a restore in place keeps this log, but needs a second node")
+    Failure::not_safe(format!("the store has transaction log up to {end}, which this failover would lose"))
+        .hint("nothing was changed; a restore in place keeps it, but needs a second node")
         .add_hint("to see the plan, run: trine restore --in-place --to latest --dry-run")
-        .add_hint("to go on without this log, add --ignore-store")
+        .add_hint("to continue without it, add --ignore-store")
 }
 
 /// The size of the known loss in an estimate. Of two estimates, the one with the larger loss is based on more
@@ -232,7 +232,7 @@ fn show_loss(e: &LossEstimate, taken: Option<&str>) {
     }
     let mut lost = Vec::new();
     if let Some(bytes) = e.lost_bytes.filter(|b| *b > 0) {
-        lost.push(format!("at least {} of log", print::bytes(bytes)));
+        lost.push(format!("at least {} of transaction log", print::bytes(bytes)));
     }
     if let Some(count) = e.lost_transactions.filter(|n| *n > 0) {
         lost.push(format!("at least {count} transactions"));

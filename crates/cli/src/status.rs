@@ -170,9 +170,8 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
         vec![format!("{}  {}  {health}  epoch {}  {primary}", colors.bold(&s.cluster), s.engine, s.epoch)];
     lines.push(sync(s));
     if let Some(ms) = s.nodes.iter().find_map(|n| n.flow_delay_ms) {
-        let text = format!(
-            "flow control delays each commit by {ms} ms, because no standby applies the log fast enough"
-        );
+        let text =
+            format!("flow control delays each commit by {ms} ms, because no standby replays fast enough");
         lines.extend(print::wrap(&text, width, 2));
     }
     lines.extend(unproved(s).iter().flat_map(|text| print::wrap(text, width, 2)));
@@ -213,8 +212,8 @@ fn restraints(s: &Status) -> Vec<String> {
     let pause = s.paused.iter().map(|reason| format!("paused{until}: {reason}"));
     let caution = s.caution.iter().map(|why| {
         format!(
-            "caution: {why}. Replacements, rollouts and moves for slowness wait until the cluster has been \
-             well for caution.end_after_s, or until `trine resume`"
+            "caution: {why}. Replacements, rollouts and switchovers from a slow primary wait until the \
+             cluster has been well for caution.end_after_s, or until `trine resume`"
         )
     });
     let zones = s.avoided_zones.keys().map(|zone| crate::zone::describe(s, zone));

@@ -108,7 +108,7 @@ fn print_result(args: &VerifyArgs, v: &VerificationStatus, source: Option<&Sourc
     }
     if source.is_some_and(|found| !found.allows(None)) {
         return Err(Failure::failed("the cluster differs from the source").hint(
-            "mend this with `trine sql` or `trine follow --copy-again`, or promote with --accept-differences",
+            "fix this with `trine sql` or `trine follow --copy-again`, or promote with --accept-differences",
         ));
     }
     if let Some(problem) = &v.problem {

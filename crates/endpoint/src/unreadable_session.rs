@@ -52,8 +52,8 @@ impl UnreadableSession {
             Self::ShortCommand => "the client has sent a command that is too short",
             Self::LongData => "the database has refused the long data of a statement",
             Self::Logged => {
-                "the endpoint could not keep this session out of a standby's binary log: check that the user \
-                 may call trine.begin_session()"
+                "the endpoint could not keep this session out of a standby's binlog: check that the user may \
+                 call trine.begin_session()"
             }
             Self::VolatileDefault => crate::mysql::ddl::VOLATILE_DEFAULT,
             Self::Password => "the endpoint could not exchange an RSA key for the password",

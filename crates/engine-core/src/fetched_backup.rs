@@ -64,7 +64,11 @@ pub fn report_replay<'a>(
     progress: &'a watch::Sender<Progress>,
 ) -> impl Fn(u64) + Send + Sync + use<'a> {
     let total = log.transactions.is_none().then(|| log.to.saturating_sub(log.from));
-    progress.send_replace(Progress { phase: "replaying the log from the store".into(), done: 0, total });
+    progress.send_replace(Progress {
+        phase: "replaying the transaction log from the store".into(),
+        done: 0,
+        total,
+    });
     move |count| {
         if total.is_some() {
             progress.send_modify(|progress| progress.done += count);

@@ -145,7 +145,7 @@ impl Mysql {
     ) -> Result<Vec<String>, EngineError> {
         let (rights, done) = match (right, self.config.dialect) {
             (UserRight::ChangeData, _) => {
-                ("replication slave, replication client", "may read the binary log, with all databases")
+                ("replication slave, replication client", "may read the binlog, with all databases")
             }
             (_, Dialect::MySql) => ("xa_recover_admin", "may list prepared XA transactions"),
             (_, Dialect::MariaDb) => {

@@ -62,7 +62,7 @@ impl<R: BufRead> EventFile<R> {
         let there = fill(&mut input, &mut magic)?;
         let ends_with_zeros = !MAGIC.starts_with(magic.get(..there).unwrap_or_default());
         if ends_with_zeros {
-            only_zeros(&magic, &mut input, "it is encrypted, or not a binary log")?;
+            only_zeros(&magic, &mut input, "it is encrypted, or not a binlog")?;
         }
         let (at, body) = (MAGIC.len() as u64, Vec::new());
         Ok(Self { input, checked, has_checksums: false, next_header: None, at, body, ends_with_zeros })

@@ -242,12 +242,12 @@ fn settings_findings(
         (
             "read_only",
             (!leads).then_some("ON"),
-            "a client could write to a standby, and its copy would differ",
+            "a client could write to a standby, and its data would diverge",
         ),
         (
             "super_read_only",
             (!leads).then_some("ON"),
-            "a client could write to a standby, and its copy would differ",
+            "a client could write to a standby, and its data would diverge",
         ),
         (
             info.wait_setting,
@@ -266,7 +266,7 @@ fn settings_findings(
         (
             info.compression_setting,
             Some("OFF"),
-            "the agents can't read a compressed log, so this node would receive nothing as a standby",
+            "the agents can't read a compressed binlog, so this node would receive nothing as a standby",
         ),
     ];
     let is_by_role = |name: &str| by_role.iter().any(|(n, ..)| *n == name);
@@ -296,8 +296,8 @@ fn table_findings(tables: &[UserTable], dialect: Dialect) -> Vec<Finding> {
     let keyless = Finding::warning(
         "tables without a primary key",
         names(&|t| !t.keyed, false),
-        "For each changed row a standby reads the whole table. It falls behind, and a failover waits until \
-         it has applied all of its log.",
+        "For each changed row, a standby scans the whole table. It falls behind, and a failover waits until \
+         it has applied all of its relay log.",
         "alter table … add primary key (…)",
     );
     let memory = Finding::warning(
@@ -309,7 +309,7 @@ fn table_findings(tables: &[UserTable], dialect: Dialect) -> Vec<Finding> {
     let copied = match dialect {
         Dialect::MariaDb => "",
         // MySQL's clone plugin copies only InnoDB tables.
-        Dialect::MySql => " Their writers wait during the end of each new copy and base backup.",
+        Dialect::MySql => " Writes to them wait during the last phase of each rebuild and base backup.",
     };
     let others = Finding::warning(
         "tables of other engines than InnoDB",
@@ -374,10 +374,10 @@ fn account_findings(rights: &[[String; 2]], dialect: Dialect) -> Option<Finding>
         accounts.into_iter().map(|(account, rights)| format!("{account} ({})", rights.join(", "))).collect();
     let why = match dialect {
         Dialect::MariaDb => {
-            "They can write to a standby, so that its copy differs, or change settings that protect commits."
+            "They can write to a standby, so that its data diverges, or change settings that protect commits."
         }
         Dialect::MySql => {
-            "They can make a standby accept writes, so that its copy differs, or change settings that \
+            "They can make a standby accept writes, so that its data diverges, or change settings that \
              protect commits."
         }
     };

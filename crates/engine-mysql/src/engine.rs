@@ -393,7 +393,7 @@ impl Connections for MysqlEngine {
 
     async fn set_members(&self, _members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
         // The log is kept by age, and as long as there is room: see `trim_log`.
-        self.inner.must_be_primary("keep the log for its members").map(drop)
+        self.inner.must_be_primary("keep the binlog for its members").map(drop)
     }
 
     /// The binlog passes through the agents, which check the certificates.

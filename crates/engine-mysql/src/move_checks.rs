@@ -65,19 +65,19 @@ pub const IN_SYSTEM_DATABASES: &str = concat!(
 const LEFT_BEHIND: MoveCheck = MoveCheck::warning(
     "objects of users in the databases mysql and sys",
     IN_SYSTEM_DATABASES,
-    "Only an adoption takes them along. In a move, each is a difference.",
+    "Only an adoption keeps them. In an online migration, each counts as a difference.",
     "move them to another database",
 );
 const SHORT_LOG: MoveCheck = MoveCheck::warning(
-    "the binary log is kept for less than a day",
+    "the binlog is kept for less than a day",
     "show global variables where variable_name = 'binlog_expire_logs_seconds' \
      and value + 0 between 1 and 86399",
-    "A move stops if the server removes log that was written during the first copy.",
+    "A migration stops if the server purges binlogs that were written during the initial copy.",
     "set global binlog_expire_logs_seconds = 604800",
 );
 
 const RESERVED: MoveCheck = MoveCheck::warning(
-    "names that are the cluster's",
+    "names that are reserved for the cluster",
     "select concat('the user ', user) from mysql.user where user in ('trine', 'trine_admin', \
      'trine_replication') union select 'the database trine' from information_schema.schemata where \
      schema_name = 'trine'",
@@ -91,7 +91,7 @@ const fn settings(query: &'static str) -> MoveCheck {
         query,
         "A cluster does not read my.cnf. An adoption needs the same lower_case_table_names and \
          innodb_page_size.",
-        "give those that you need to `trine init --set engine.parameters.NAME=VALUE`, above all sql_mode, \
+        "pass those that you need to `trine init --set engine.parameters.NAME=VALUE`, above all sql_mode, \
          default_time_zone, event_scheduler and the character set",
     )
 }

@@ -35,14 +35,14 @@ pub(super) const FIXED: &[(&str, &str, &str)] = &[
     ("recovery_min_apply_delay", "0", "a standby must be able to lead at once"),
     ("wal_retrieve_retry_interval", "100ms", "standbys must find a new primary quickly"),
     ("wal_receiver_create_temp_slot", "off", "each member has its own slot"),
-    ("wal_receiver_status_interval", "1s", "the primary shows the positions of its standbys"),
+    ("wal_receiver_status_interval", "1s", "the primary shows the LSNs of its standbys"),
     ("wal_sender_shutdown_timeout", "-1", "a primary that stops must send all its WAL to the standbys"),
     ("ssl", "on", "nodes identify each other by certificates"),
     ("ssl_min_protocol_version", "TLSv1.2", "nodes identify each other by certificates"),
     ("ssl_sni", "off", "nodes identify each other by certificates"),
     ("password_encryption", "scram-sha-256", "passwords are stored as SCRAM secrets"),
     ("lc_messages", "C", "the agent reads the messages"),
-    ("logging_collector", "off", "the guard keeps the log, in log/database.log"),
+    ("logging_collector", "off", "the guard writes the server log to log/database.log"),
     ("update_process_title", "on", "the agent finds the database's processes by their titles"),
 ];
 
@@ -62,8 +62,8 @@ const MANAGED: &[(&str, &str)] = &[
     ("primary_conninfo", "the cluster decides who follows whom"),
     ("primary_slot_name", "the cluster decides who follows whom"),
     ("promote_trigger_file", "the cluster decides who is the primary"),
-    ("restore_command", "a standby's log comes from the primary only"),
-    ("archive_cleanup_command", "a standby's log comes from the primary only"),
+    ("restore_command", "a standby's WAL comes from the primary only"),
+    ("archive_cleanup_command", "a standby's WAL comes from the primary only"),
     ("recovery_end_command", "a promotion must not wait for a command"),
     ("recovery_target", "it is only for a restore"),
     ("recovery_target_action", "it is only for a restore"),
@@ -148,13 +148,14 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
         && !value.strip_prefix(LOG_PREFIX).is_some_and(|rest| rest.is_empty() || rest.starts_with("%q"))
     {
         return Err(format!(
-            "the agent reads the log, so it must begin with {LOG_PREFIX}%q, as in \"{LOG_PREFIX}%q%u@%d %a \""
+            "the agent reads the server log, so it must begin with {LOG_PREFIX}%q, as in \
+             \"{LOG_PREFIX}%q%u@%d %a \""
         ));
     }
     let value = &*value.to_ascii_lowercase();
     match key {
         "log_destination" if !DESTINATIONS.contains(&&*value.replace(' ', "")) => {
-            Err("it must be stderr or stderr,syslog, because the guard keeps the log, in \
+            Err("it must be stderr or stderr,syslog, because the guard writes the server log to \
                 log/database.log".into())
         }
         "wal_level" if !["replica", "logical"].contains(&value) => {
@@ -167,13 +168,13 @@ fn check_one(key: &str, value: &str) -> Result<(), String> {
         ),
         // From version 19 on, it is a list with a level for each type of process.
         "log_min_messages" if ["fatal", "panic"].iter().any(|level| value.contains(level)) => {
-            Err("the agent reads the log: the highest allowed value is error".into())
+            Err("the agent reads the server log: the highest allowed value is error".into())
         }
         "idle_session_timeout" | "transaction_timeout" if is_below_100_ms(value) => {
             Err("it must be 0 or at least 100ms: the agent needs that long to exempt its own sessions".into())
         }
         "max_slot_wal_keep_size" if value.trim().starts_with('-') => {
-            Err("without a limit the log for an absent node fills the primary's disk".into())
+            Err("without a limit, the WAL retained for an absent node fills the primary's disk".into())
         }
         _ => Ok(()),
     }
@@ -392,7 +393,7 @@ mod tests {
         assert!(refusal("primary_conninfo", "host=x").contains("the cluster decides who follows whom"));
         assert!(refusal("max_wal_senders", "3").contains("at least 16"));
         assert!(refusal("synchronous_commit", "local").contains("could be lost"));
-        assert!(refusal("log_min_messages", "info, backend:FATAL").contains("reads the log"));
+        assert!(refusal("log_min_messages", "info, backend:FATAL").contains("reads the server log"));
         assert!(refusal("Work_mem", "1MB").contains("lower case"));
         assert!(refusal("work_mem", "1MB\nfsync=off").contains("one line"));
         let fine = [

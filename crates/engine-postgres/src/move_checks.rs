@@ -34,7 +34,7 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
          pg_is_in_recovery() union all select 'the tablespace ' || spcname from pg_tablespace where \
          spcname !~ '^pg_'",
         "It needs the directory of a primary of version 13 or later, without tablespaces.",
-        "move with a dump and `trine import`, or with a subscription",
+        "migrate with a dump and `trine import`, or by logical replication",
     ),
     MoveCheck::warning(
         "roles that the cluster would change",
@@ -46,7 +46,7 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
         "alter role … rename to …, or let another role do that work",
     ),
     MoveCheck::warning(
-        "rights that an import does not bring along",
+        "privileges that an import does not carry over",
         "select 'those of the superuser ' || rolname from pg_roles where rolsuper and oid <> 10 and \
          rolname <> \
          'rdsadmin' union all select 'those on the database app' from pg_database where datname = 'app' and \
@@ -72,7 +72,7 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
          order by 1",
         "A cluster does not read postgresql.conf. An adoption keeps the time zone, the styles and the \
          locales.",
-        "give those that you need to `trine init --set engine.parameters.NAME=VALUE`",
+        "pass those that you need to `trine init --set engine.parameters.NAME=VALUE`",
     ),
     MoveCheck::note(
         "databases with another encoding or collation than a new one",
@@ -87,7 +87,7 @@ pub const OF_OLD_SERVER: &[MoveCheck] = &[
         "replication slots",
         "select slot_name::text from pg_replication_slots order by 1",
         "No dump has them, and a change of the primary drops a physical one.",
-        "plan how their consumers begin again",
+        "plan how their consumers will start over",
     ),
 ];
 
@@ -105,7 +105,7 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "code that runs as a superuser",
         // An adoption, which asks as `trine`, keeps the superusers.
         concat!(superuser_code!(), " and session_user <> 'trine'"),
-        "After a move by subscriptions or an import, its owner is no superuser, so `trine promote` refuses.",
+        "After logical replication or an import, its owner is not a superuser, so `trine promote` refuses.",
         "give it another owner; or, if you trust all code that it calls, run these in the cluster with \
          `trine sql`",
     ),
@@ -113,7 +113,7 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "roles without a password",
         "select rolname::text from pg_authid where rolcanlogin and rolpassword is null and not rolsuper and \
          rolname !~ '^trine' order by 1",
-        "No endpoint takes peer, ident, trust or a certificate alone.",
+        "No endpoint accepts peer, ident, trust or a certificate alone.",
         "alter role … password '…'",
     ),
     MoveCheck::warning(
@@ -128,7 +128,8 @@ pub const OF_EACH_DATABASE: &[MoveCheck] = &[
         "unlogged tables",
         "select current_database() || '.' || oid::regclass from pg_class where relpersistence = 'u' and \
          relkind = 'r' order by 1",
-        "A failover or a move by streaming empties them, and they lengthen the pause of a switchover.",
+        "A failover or a migration by streaming replication empties them, and they lengthen the pause of a \
+         switchover.",
         "alter table … set logged",
     ),
 ];

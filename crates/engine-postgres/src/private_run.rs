@@ -92,7 +92,7 @@ impl PrivateRun<'_> {
         match self.single_user_with(&options, "").await {
             // The replay has not begun. A missing library must not keep the data back if the log needs none.
             Err(error) if self.data.join("backup_label").exists() => {
-                tracing::warn!(error = error.chain(), "replaying the log without extensions");
+                tracing::warn!(error = error.chain(), "replaying WAL without extensions");
                 remove_file(&self.folder.join(EXTENSIONS_FILE))?;
                 self.single_user_with(&options, "").await.map_err(|_| error)
             }

@@ -150,7 +150,7 @@ impl Postgres {
         }
         tracing::warn!(
             roles = ?wrong,
-            "roles of the cluster were changed, or have too many rights: correcting them"
+            "roles of the cluster were changed, or have too many privileges: correcting them"
         );
         // A role can't rename the role with which it is logged in.
         let back = if agent != "trine" && wrong.iter().any(|w| w == "trine") {
@@ -258,7 +258,7 @@ impl Postgres {
         let rows =
             session.client.query(PRIVILEGED_ROLES, &[]).await.map_err(EngineError::sql("be examined"))?;
         let powerful = Finding::note(
-            "roles with the rights of the database's operating system user",
+            "roles with the privileges of the database's operating system user",
             rows.iter().map(|row| row.get(0)).collect(),
             "They can run programs or read files on the nodes' machines, or give themselves the right to do \
              so.",

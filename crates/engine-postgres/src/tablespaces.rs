@@ -161,7 +161,7 @@ impl Postgres {
         Ok(Finding::note(
             "tablespaces outside the node directory",
             outside.map(|to| to.display().to_string()).collect(),
-            "A new copy of a node has them in the node's directory spaces/, not at this path.",
+            "A rebuilt node has them under spaces/ in its node directory, not at this path.",
             "make sure that each node's directory has space for them, or mount a disk at spaces/.",
         ))
     }

@@ -90,7 +90,7 @@ pub(super) fn read(wal: &Path, timeline: u64) -> io::Result<Option<TimelineHisto
     }
     let text = if_found(safe_fs::read_to_string(&wal.join(file_name(timeline))))?;
     let Some(text) = text.filter(|text| !text.trim().is_empty()) else { return Ok(None) };
-    let forks = parse(&text).ok_or_else(|| io::Error::other("it is not a history file"))?;
+    let forks = parse(&text).ok_or_else(|| io::Error::other("it is not a timeline history file"))?;
     Ok(Some(TimelineHistory { timeline, forks }))
 }
 
@@ -127,8 +127,8 @@ pub(super) fn remove_diverged(
             Some(_) => {
                 tracing::warn!(
                     timeline,
-                    "moved away the history file of a timeline that diverges from this copy's log before the \
-                     log's end"
+                    "moved away the history file of a timeline that diverges before the end of this node's \
+                     WAL"
                 );
                 let to = saved.join(file_name(timeline));
                 safe_fs::copy_prefix(&path, &to, u64::MAX).map_err(EngineError::io("write", &to))?;

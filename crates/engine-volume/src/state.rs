@@ -158,7 +158,7 @@ impl EngineState {
         self.refuse_foreign_data()?;
         // Clients must not get an empty database in the place of their data.
         if self.paths.adopting.exists() {
-            let why = "the adoption was interrupted: create the cluster anew, and adopt again";
+            let why = "the adoption was interrupted: recreate the cluster, and adopt again";
             return Err(EngineError::IncompleteCopy { path: self.paths.adopting.clone(), why: why.into() });
         }
         let disk = self.open_storage(&self.paths.copy)?;

@@ -114,7 +114,7 @@ pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, 
                     "`trine init --follow` would refuse the server",
                     obstacles.clone(),
                     &why,
-                    "mend these, or adopt or import its data",
+                    "fix these, or adopt or import its data",
                 ),
                 obstacles,
             ));
@@ -130,15 +130,15 @@ pub async fn examine(server: &Server, is_logical: bool) -> Result<Vec<Finding>, 
         }
         Err(why) => drop(examination.refused.insert(format!("whether a cluster can follow it ({why})"))),
     }
-    let why = "A move or an adoption takes the lines along. An import asks you to set them first.";
+    let why = "An online migration or an adoption copies these lines. An import asks you to set them first.";
     all.push(match server.access_rules(true).await? {
         Ok(lines) => {
             let remedy = "check that they admit your clients, or set engine.hba yourself";
             (Finding::note("lines of pg_hba.conf for engine.hba", lines.clone(), why, remedy), lines)
         }
         Err(refusal) => {
-            let (what, places) = ("pg_hba.conf can't be taken along", vec![refusal]);
-            let why = "No role moves in before the cluster has rules for its logins.";
+            let (what, places) = ("pg_hba.conf can't be migrated", vec![refusal]);
+            let why = "No role is migrated until the cluster has rules for its logins.";
             (Finding::warning(what, places.clone(), why, "add --set engine.hba=… to `trine init`"), places)
         }
     });

@@ -127,8 +127,8 @@ async fn watch_source(work: &Move, way: &impl Way) -> Option<String> {
         sleep(WATCH.0.max(began.elapsed() / 30)).await;
         if let Ok(Ok(Some(what))) = timeout(30 * WATCH.0, Box::pin(way.late_writes(work))).await {
             let text = format!(
-                "the old server {what} after the promotion. Close it, bring its new rows over, and end this \
-                 alarm with `trine follow --cancel`"
+                "the old server {what} after the cutover. Close it to clients, transfer its new rows, and \
+                 clear this alarm with `trine follow --cancel`"
             );
             work.report(|report| report.problem = Some(text.clone()));
             return Some(text);

@@ -71,8 +71,9 @@ pub enum ReplicaError {
     AccessChanged,
     /// The cluster ships its log into another folder of the store now.
     #[error(
-        "the log in the store's directory {old}/ has ended: after a restore in place or a failover with data \
-         loss, the cluster ships to {new}/. Start the replica again: it then makes a new copy"
+        "the transaction log in the store's directory {old}/ has ended: after a restore in place or a \
+         failover with data loss, the cluster ships to {new}/. Start the replica again: it then makes a new \
+         copy"
     )]
     SeriesEnded {
         /// The series that the replica has followed.

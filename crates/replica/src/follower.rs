@@ -37,8 +37,9 @@ const MAX_TIME_FULL: Duration = Duration::from_secs(5);
 const MAX_FAILURES: u32 = 4;
 
 /// The problem of a replica that has applied all of the log, and is stale.
-const NO_NEW_LOG: &str = "the store gets no new log: check the cluster. If its database is only idle, give \
-                          the replica --api, so that the primary confirms the end of its log";
+const NO_NEW_LOG: &str = "the store receives no new transaction log: check the cluster. If its database is \
+                          only idle, give the replica --api, so that the primary confirms the end of its \
+                          transaction log";
 
 /// The task that keeps the database running and up to date.
 #[derive(Debug)]
@@ -132,7 +133,9 @@ impl Follower {
             if !progress.is_full {
                 had_room = now;
             } else if now.since(had_room) > MAX_TIME_FULL {
-                self.handle.set_problem(Some("the database applies the log slower than it arrives".into()));
+                self.handle.set_problem(Some(
+                    "the database replays the transaction log more slowly than it arrives".into(),
+                ));
             }
             if progress.is_full || now < polling.due {
                 sleep(STEP).await;
@@ -151,7 +154,10 @@ impl Follower {
                 Err(error) => return Err(error),
             };
             if !tail.history().contains(record.limit) {
-                tracing::warn!(epoch = %tail.history().epoch, "a failover has discarded the end of the log");
+                tracing::warn!(
+                    epoch = %tail.history().epoch,
+                    "a failover has discarded the end of the transaction log"
+                );
                 return Ok(());
             }
             if polling.failures > 0 {
@@ -176,7 +182,7 @@ impl Follower {
                 let later = later.map(|backup| backup.id);
                 if later.is_some() && later != self.attempts.tried_for_gap {
                     self.attempts.tried_for_gap = later;
-                    return self.give_up_copy("the store lacks the log that the copy needs next");
+                    return self.give_up_copy("the store lacks the transaction log that the copy needs next");
                 }
             }
         }
@@ -238,7 +244,8 @@ impl Follower {
                 let unit = OffsetUnit::of_store(self.store.descriptor());
                 let [from, to] = [from, to].map(|offset| unit.format(Position { offset, ..record.limit }));
                 self.handle.set_problem(Some(format!(
-                    "the store lacks the log from {from} to {to}: the replica needs a later base backup"
+                    "the store lacks the transaction log from {from} to {to}: the replica needs a later base \
+                     backup"
                 )));
                 polling.failures += 1;
                 return Ok(true);
@@ -292,7 +299,8 @@ impl Follower {
     async fn report(&mut self, error: &ReplicaError) -> bool {
         self.handle.set_problem(Some(match error {
             ReplicaError::Store(StoreError::NothingRestorable | StoreError::OutsideWindows) => {
-                "the store has no base backup with the newest log yet: the replica waits for one".to_owned()
+                "the store has no base backup with the newest transaction log yet: the replica waits for one"
+                    .to_owned()
             }
             error => error_chain(error),
         }));

@@ -18,7 +18,7 @@ use crate::{ReplicaCondition, ReplicaPhase, ReplicaSession};
 
 /// The problem of a stale replica that knows no other reason.
 const STALE: &str = "the data is older than --max-staleness-ms: the replica is catching up, the store \
-    gets no new log, or this machine's clock is ahead";
+    receives no new transaction log, or this machine's clock is ahead";
 
 /// Shows the state of a read replica, and opens its sessions. Clones refer to the same replica.
 #[derive(Clone, Debug)]
@@ -191,7 +191,7 @@ impl ReplicaHandle {
     pub(crate) fn set_problem(&self, problem: Option<String>) {
         let old = std::mem::replace(&mut self.facts().problem, problem.clone());
         if let Some(problem) = problem.filter(|new| old.as_ref() != Some(new)) {
-            tracing::warn!(problem, "the replica does not follow the log");
+            tracing::warn!(problem, "the replica does not follow the transaction log");
         }
     }
 

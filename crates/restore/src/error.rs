@@ -59,7 +59,7 @@ pub enum RestoreError {
     #[error("the clone needs {0} open files, but the limit is {1}")]
     FileLimit(u64, u64),
     /// The node's agent would not own the new files.
-    #[error("the agent of {0} runs as user number {1}")]
+    #[error("the agent of {0} runs as UID {1}")]
     OtherUser(NodeName, u32),
     /// The node's data can't be moved aside.
     #[error("{0} is a clone whose data is mounted")]
@@ -71,7 +71,7 @@ pub enum RestoreError {
     #[error("{0} has joined another restore meanwhile")]
     JoinedAnother(NodeName),
     /// The restored copy is no longer the end of the store.
-    #[error("the store has got more log during the restore, and its commits would be lost")]
+    #[error("the store has received more transaction log during the restore, and its commits would be lost")]
     MoreLog,
 }
 

@@ -65,7 +65,7 @@ pub fn replay_time(tested: Option<ReplayTime>, length: u64) -> Option<Duration> 
 pub fn describe_replay(time: Option<Duration>) -> String {
     match time.map(round_up) {
         Some(time) => format!("  replay       about {time} more, at the rate of the last test restore"),
-        None => "  replay       unknown: no test restore has had enough log".to_owned(),
+        None => "  replay       unknown: no test restore has had enough transaction log".to_owned(),
     }
 }
 

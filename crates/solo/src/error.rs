@@ -77,7 +77,7 @@ pub enum SoloError {
     /// The disk was used with a store that is not there.
     #[error(
         "{} belongs to a database that this store does not have: check --store and --cluster, and mount the \
-         store. To begin anew, move this directory away",
+         store. To start over, move this directory away",
         .0.display()
     )]
     OtherStore(PathBuf),
@@ -90,7 +90,7 @@ pub enum SoloError {
     /// The store can't restore anything, although it has had a database.
     #[error(
         "the store has had a database, but can't restore any state of it: repair the store, or start the \
-         instance that has the disk. To begin anew, use another --cluster"
+         instance that has the disk. To start over, use another --cluster"
     )]
     NothingRestorable,
     /// The store has a database, but not its secrets.

@@ -317,7 +317,7 @@ impl SoloInstance {
             if let Some(store) = old_disk.take()
                 && is_outdated(&store, keeper, position).await
             {
-                tracing::warn!(%position, "the store has more log than this disk: the database is restored");
+                tracing::warn!(%position, "the store is ahead of this disk: the database is restored");
                 return self.folder.change_record(|record| record.is_outdated = true);
             }
             keeper.reserve_epoch(epoch).await;

@@ -73,14 +73,16 @@ impl OriginFacts<'_> {
                 RestorePlan { point: window.to, ..plan }
             }
             Err(StoreError::OutsideWindows) => {
-                return Err(SoloError::Incomplete(format!("the log in the store has a gap after {end}")));
+                return Err(SoloError::Incomplete(format!(
+                    "the transaction log in the store has a gap after {end}"
+                )));
             }
             plan => plan?,
         };
         if let Some(had) = self.missing(&newest, plan.point.position).filter(|_| !self.accepts_loss) {
             let had = unit.format(had);
             return Err(SoloError::Incomplete(format!(
-                "the log in the store ends at {end}, but has reached {had}"
+                "the transaction log in the store ends at {end}, but has reached {had}"
             )));
         }
         Ok(DataOrigin::Store(Box::new((catalog, plan))))

@@ -25,7 +25,7 @@ pub enum StoreLoss {
     #[error(transparent)]
     Piece(StoreError),
     /// The log since the start of this backup has a gap, or a part that is unfit for a replay.
-    #[error("a part of the log since the base backup {0} is missing")]
+    #[error("a part of the transaction log since the base backup {0} is missing")]
     Gap(BackupId),
 }
 

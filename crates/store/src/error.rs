@@ -55,7 +55,7 @@ pub enum StoreError {
     OtherProgram(String),
     /// There is no descriptor.
     #[error(
-        "the store lacks this cluster's directory {0}: mount the store or put it back. To begin anew, use \
+        "the store lacks this cluster's directory {0}: mount the store or put it back. To start over, use \
          another store.url"
     )]
     NoSeries(String),
@@ -96,7 +96,7 @@ pub enum StoreError {
     #[error("the store has no history of epoch {0}")]
     NoHistory(Epoch),
     /// The store has no base backup together with its log.
-    #[error("nothing can be restored yet: the store has no base backup with its log")]
+    #[error("nothing can be restored yet: the store has no base backup with its transaction log")]
     NothingRestorable,
     /// No backup has this name or id.
     #[error("there is no backup {0}")]
@@ -129,8 +129,8 @@ pub enum StoreError {
     OtherCopy(String),
     /// The target of a copy has claims, so it may have epochs of its own.
     #[error(
-        "an instance has started on {0} in the target, so a copy would mix two logs: use another target. If \
-         each start there was refused, delete the target's claims/ instead"
+        "an instance has started on {0} in the target, so a copy would mix two transaction logs: use another \
+         target. If each start there was refused, delete the target's claims/ instead"
     )]
     CopyInUse(String),
     /// The target of a copy has refused a request, or has not answered.
@@ -146,7 +146,7 @@ pub enum StoreError {
     #[error("the target is outside of what the store can restore")]
     OutsideWindows,
     /// The log has passed a time twice. The offsets are those of the first and of the last pass.
-    #[error("a primary's clock was set back, so the log has this time twice")]
+    #[error("a primary's clock was set back, so the transaction log has this time twice")]
     AmbiguousTime(u64, u64),
     /// No mark says whether the last commits of an epoch were before or after the time.
     #[error("the times of a primary's last commits were lost with it, so this time has two possible states")]

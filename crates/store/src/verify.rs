@@ -113,7 +113,7 @@ impl Catalog {
     fn gaps(&self) -> Vec<String> {
         let lacks = |from: u64, to: u64| {
             let name = self.store.full_name(LOG);
-            format!("the log has a gap: {name}/{from:016x}-{to:016x} is missing")
+            format!("the transaction log has a gap: {name}/{from:016x}-{to:016x} is missing")
         };
         let backups = self.backups.iter().filter(|backup| self.contains(backup.end));
         let is_recent = |backup: &&Manifest| !self.inventory.has_expired(&Pin::up_to(backup, u64::MAX));
@@ -126,7 +126,7 @@ impl Catalog {
         }
         for backup in backups.filter(|backup| !self.is_restorable(backup)) {
             if !self.inventory.has_expired(&Pin::of(backup)) || backup.name.is_some() {
-                gaps.push(format!("backup {}: the store lacks the log that it needs", backup.id));
+                gaps.push(format!("backup {}: the store lacks the transaction log that it needs", backup.id));
             }
         }
         gaps

@@ -94,7 +94,7 @@ pub(crate) fn layout_findings(config: &Config) -> Vec<Finding> {
         "the agent's state shares a disk with the database",
         [&data, &log].into_iter().filter(shares).map(shown).collect(),
         "If that disk fails, the node loses its vote with it, and a new volume alone can't bring it back.",
-        "stop the node, and move its directory state to another disk (docs/disks.md).",
+        "stop the node, and move its state/ directory to another disk (docs/disks.md).",
     );
     let unused = Finding::note(
         "the place of the log disk is not in use",

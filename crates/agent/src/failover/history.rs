@@ -43,7 +43,7 @@ pub(crate) async fn history(node: &Failover, epoch: Epoch) -> Option<HistoryResp
     match node.engine.history().await {
         Ok(history) => Some(HistoryResponse { history, rewind_ready: node.inspection.borrow().rewind_ready }),
         Err(error) => {
-            tracing::warn!(error = error.chain(), "can't read the history of the log");
+            tracing::warn!(error = error.chain(), "can't read the history of the transaction log");
             None
         }
     }

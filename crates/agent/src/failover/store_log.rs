@@ -69,8 +69,8 @@ pub(crate) async fn require_store_log(node: &Failover, position: Position) -> Re
     if reached.is_some() {
         node.update_reconciler(|r| r.survivor.caught_up = None);
         return Err(ApiError::not_safe(format!(
-            "the store has got more log, up to {}, since {} has read it. Another node may still be a \
-             primary: stop the missing nodes, and run the command again",
+            "the store has received more transaction log, up to {}, since {} has read it. Another node may \
+             still be a primary: stop the missing nodes, and run the command again",
             show(node, end),
             node.me()
         )));
@@ -103,8 +103,8 @@ fn catching_up(node: &Failover) -> ApiError {
 
 fn cannot_take(node: &Failover, why: &str) -> String {
     format!(
-        "{} can't take the log of the store: {why}. No failover has begun. Run the command again, or add \
-         --ignore-store to go on without this log",
+        "{} can't fetch the transaction log from the store: {why}. No failover has begun. Run the command \
+         again, or add --ignore-store to continue without it",
         node.me()
     )
 }

@@ -277,7 +277,7 @@ async fn check_replay_lag(node: &Failover, target: &NodeName) -> Result<(), Stri
         return Ok(());
     }
     Err(format!(
-        "{target} still has to apply {} MiB of the log: see its problem in `trine status`",
+        "{target} still has to apply {} MiB of transaction log: see its problem in `trine status`",
         left >> 20
     ))
 }
@@ -303,7 +303,9 @@ async fn wait_for_standby(node: &Failover, target: &NodeName, limit: Duration) -
     };
     let waited = timeout(limit, all).await;
     let why = if seen.standbys.contains_key(target) { "" } else { ", because it is not connected" };
-    waited.map_err(|_| format!("{target} has not received the primary's whole log within {limit:?}{why}"))
+    waited.map_err(|_| {
+        format!("{target} has not received the primary's whole transaction log within {limit:?}{why}")
+    })
 }
 
 fn is_postponed(node: &Failover, successor: Option<&NodeName>) -> bool {

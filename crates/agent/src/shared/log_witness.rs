@@ -120,7 +120,7 @@ impl LogWitness {
         if let (Some(disk), Ok(content)) = (&self.disk, content)
             && let Err(error) = disk.write(FILE, &content)
         {
-            tracing::warn!(error = error_chain(&error), "can't save the times of the newest log");
+            tracing::warn!(error = error_chain(&error), "can't save the times of the newest transaction log");
         }
     }
 

@@ -63,8 +63,10 @@ pub(super) async fn remove(args: &RemoveHoldArgs) -> CliResult {
 }
 
 fn describe(hold: &Hold) -> String {
-    let keeps =
-        hold.backup.as_ref().map_or("everything".to_owned(), |id| format!("backup {id}, with its log"));
+    let keeps = hold
+        .backup
+        .as_ref()
+        .map_or("everything".to_owned(), |id| format!("backup {id}, with its transaction log"));
     let until = hold.expires_ms.map_or("it is removed".to_owned(), local_time::from_ms);
     format!("  keeps  {keeps}\n  since  {}\n  until  {until}", local_time::from_ms(hold.created_ms))
 }

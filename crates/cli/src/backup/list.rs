@@ -49,7 +49,7 @@ pub(super) async fn list(args: &StoreArgs) -> CliResult {
         backup.flaw().iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
     }
     let (data, log) = (print::bytes(catalog.data_stored_bytes), print::bytes(catalog.log_stored_bytes));
-    print::line(format!("\nthe store has {data} of base backups, and {log} of log"));
+    print::line(format!("\nthe store has {data} of base backups, and {log} of transaction log"));
     for hold in catalog.holds() {
         let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
         print::line(format!("the hold {} keeps {kept}", hold.name));
@@ -96,14 +96,16 @@ pub(super) async fn verify(args: &StoreArgs) -> CliResult {
     let mut report = catalog.verify_and_note(&|bytes| bar.inc(bytes)).await;
     drop(bar);
     if catalog.plan(&RestoreTarget::Latest).await.is_err() {
-        report.problems.push("the newest log has no base backup, so it can't be restored".to_owned());
+        report
+            .problems
+            .push("the newest transaction log has no base backup, so it can't be restored".to_owned());
     }
     if args.json {
         print::json(&report);
     } else {
         report.problems.iter().for_each(|problem| print::line(print::inline(&format!("! {problem}"))));
         let log = print::bytes(report.intact_log_bytes);
-        print::line(format!("intact: {} base backups, {log} of log", report.intact_backups));
+        print::line(format!("intact: {} base backups, {log} of transaction log", report.intact_backups));
     }
     if report.problems.is_empty() {
         return Ok(());

@@ -52,7 +52,9 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     match catalog.plan(&RestoreTarget::Backup(args.name.clone())).await {
         Ok(_) => row("restore", &format!("trine restore --to name:{} …", args.name)),
         Err(_) if catalog.is_broken(backup) => row("restore", "not possible: `trine backup list` says why"),
-        Err(StoreError::OutsideWindows) => row("restore", "not possible: the store lacks the backup's log"),
+        Err(StoreError::OutsideWindows) => {
+            row("restore", "not possible: the store lacks the backup's transaction log")
+        }
         Err(error) => return Err(error.into()),
     }
     Ok(())

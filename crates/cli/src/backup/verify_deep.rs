@@ -85,7 +85,7 @@ pub(super) async fn verify_deep(args: &VerifyBackupArgs) -> CliResult {
     if args.store.json {
         print::json(&json!({"verified": backup, "checks": passed}));
     } else {
-        print::line(format!("restored the base backup {backup} and the log after it"));
+        print::line(format!("restored the base backup {backup} and the transaction log after it"));
         print::line(match passed.as_slice() {
             [] => "the database was not started: set store.verify_start = true for this".to_owned(),
             tools => format!("passed: {}", tools.join(", ")),

@@ -76,8 +76,8 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
 pub(crate) async fn demote(args: &SiteArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
     let is_done = |status: &Status| stage(status) == Some(SiteStage::Following);
-    let done =
-        "this site takes no writes, and the store has all of its log: run `trine promote` on the other";
+    let done = "this site takes no writes, and the store has all of its transaction log: run `trine promote` \
+                on the other";
     carry_out(&client, SiteAction::Demote.into(), args, is_done, done).await
 }
 
@@ -206,8 +206,12 @@ pub(crate) fn add_to_status(lines: &mut Vec<String>, status: &Status, site: &Sit
     facts.extend(site.progress.clone());
     facts.extend(site.comparison.iter().filter(|found| found.allows(None)).map(|found| found.text()));
     facts.extend(site.lag_seconds.map(|lag| format!("{lag:.1} s behind")));
-    facts.extend(site.newest_log_ms.map(|ms| format!("the newest log is of {}", local_time::from_ms(ms))));
-    facts.extend(site.kept_bytes.map(|bytes| format!("the source keeps {} of log", print::bytes(bytes))));
+    facts.extend(
+        site.newest_log_ms.map(|ms| format!("the newest transaction log is of {}", local_time::from_ms(ms))),
+    );
+    facts.extend(
+        site.kept_bytes.map(|bytes| format!("the source keeps {} of transaction log", print::bytes(bytes))),
+    );
     let obstacle = site.obstacle.iter().map(|why| format!("before a promotion: {why}"));
     let texts = [facts.join("; ")].into_iter().chain(obstacle);
     let own = texts.flat_map(|text| print::wrap(&print::inline(&text), width, 2));

@@ -75,7 +75,7 @@ impl Template {
             }
         }
         let ca_dir = args.ca_dir.clone().unwrap_or_else(|| folder.with_file_name("ca"));
-        let hint = "name the directory ca of `trine init` with --ca-dir";
+        let hint = "name the ca/ directory of `trine init` with --ca-dir";
         let authority = load_ca(&ca_dir).map_err(|failure| failure.hint(hint))?;
         let (cert, key) = authority.issue(&args.node, &[]).map_err(|e| Failure::with_cause("the CA", &e))?;
         if Identity::load(files.get(CA).map_or("", String::as_str), &cert, &key, &source.cluster_id).is_err()

@@ -136,7 +136,7 @@ async fn find_ca(args: &IssuerArgs) -> CliResult<CaFiles> {
     };
     CaFiles::in_folder(&folder.ok_or_else(|| {
         Failure::wrong_use("new certificates need the key of the CA, which no node has")
-            .hint("add --ca-dir with the directory ca that `trine init` has created")
+            .hint("add --ca-dir with the ca/ directory that `trine init` has created")
     })?)
 }
 

@@ -46,7 +46,7 @@ async fn a_hold_protects_a_backup() {
     let dir = tempfile::tempdir().unwrap();
     create_stores(dir.path()).await;
     let run = |command, code| on_store(dir.path(), "a", command, code);
-    assert!(run("store hold add audit --to name:kept --expires 30d", 0).contains("with its log"));
+    assert!(run("store hold add audit --to name:kept --expires 30d", 0).contains("with its transaction log"));
     assert!(run("store hold add late --expires 2001-01-01", 2).contains("in the future"));
     assert!(run("store hold list", 0).starts_with("audit\n"));
     assert!(run("backup show kept", 0).contains("hold      audit"));

@@ -339,7 +339,7 @@ const PREVIEWS = {
         steps: [
             `${primary} writes its changed data to disk, while clients go on`,
             "New transactions wait at the endpoints of all nodes",
-            `${primary} finishes the open transactions, stops, and hands over its whole log`,
+            `${primary} finishes the open transactions, stops, and hands over its whole transaction log`,
             `${to ?? "The best standby"} becomes the primary, and the waiting clients go on there`,
             `${primary} follows as a standby`,
         ],

@@ -337,7 +337,7 @@ async fn a_command_behind_a_reset_waits_until_the_standby_has_stopped_logging() 
         server.send(&answer).await;
     }
     client.expect(&ok(1, 2).repeat(3)).await;
-    assert!(error(&client.rest().await, 1, 1045, "#28000").contains("binary log"));
+    assert!(error(&client.rest().await, 1, 1045, "#28000").contains("binlog"));
     server.expect_gone().await;
 }
 

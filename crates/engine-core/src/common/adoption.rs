@@ -123,7 +123,7 @@ pub fn check_owner(account: &Account, from: &Path) -> Result<(), EngineError> {
     Err(EngineError::AdoptRefused {
         path: from.to_owned(),
         why: format!(
-            "it belongs to user number {owner}, but the database will run as {} ({}): set engine.user to the \
+            "it belongs to UID {owner}, but the database will run as {} ({}): set engine.user to the \
              directory's owner",
             account.name, account.uid
         ),

@@ -40,7 +40,7 @@ impl CopyLog<'_> {
         let link = self.copy.join(self.link);
         match own_target(&link) {
             Some(folder) if !self.on_disk(&link).is_some_and(|f| f.is_dir()) && !folder.is_dir() => {
-                let why = format!("its log, {}, is gone", folder.display());
+                let why = format!("its transaction log, {}, is gone", folder.display());
                 Err(EngineError::IncompleteCopy { path: self.copy.to_owned(), why })
             }
             _ => Ok(()),
@@ -120,16 +120,18 @@ impl CopyLog<'_> {
     fn relocate(&self) -> Result<(), EngineError> {
         let (link, to) = (self.copy.join(self.link), self.disk.unwrap_or(self.copy));
         let was = fs::read_link(&link).ok();
-        tracing::info!(to = %to.display(), "moving the database's log");
+        tracing::info!(to = %to.display(), "moving the database's transaction log");
         let moved = self.copy_and_switch(&link, is_there(&link)?);
         let removed = self.remove_unused();
         match (moved, was) {
             // The disk that the log was to leave has failed, so only a new copy helps.
             (Err(error), Some(was)) if error.raw_os_error() == Some(libc::EIO) => {
-                let why = format!("its log can't be moved from {}", was.display());
+                let why = format!("its transaction log can't be moved from {}", was.display());
                 return Err(EngineError::StartFailed { why, log: error.to_string() });
             }
-            (Err(error), _) => return Err(EngineError::io("move the database's log to", to)(error)),
+            (Err(error), _) => {
+                return Err(EngineError::io("move the database's transaction log to", to)(error));
+            }
             (Ok(()), Some(was)) => tracing::info!(folder = %was.display(), "this log is no longer used"),
             (Ok(()), None) => {}
         }

@@ -55,7 +55,7 @@ pub fn check_space(folder: &Path, needed: u64, free: u64) -> Result<(), EngineEr
     if needed <= free / 2 {
         return Ok(());
     }
-    Err(EngineError::io("save the end of the log in", folder)(io::ErrorKind::StorageFull.into()))
+    Err(EngineError::io("save the end of the transaction log in", folder)(io::ErrorKind::StorageFull.into()))
 }
 
 /// Decides whether a rebuild may go on after the attempt to save a part of the old copy's log.
@@ -67,7 +67,7 @@ pub fn check_before_rebuild(saved: Result<(), EngineError>) -> Result<(), Engine
         Err(error) if !error.is_no_space() => {
             tracing::warn!(
                 error = error.chain(),
-                "can't save the part of the old copy's log that the primary does not have"
+                "can't save the part of the old copy's transaction log that the primary does not have"
             );
             Ok(())
         }
@@ -85,7 +85,7 @@ impl KeptLogNote<'_> {
         kept.parent().map_or(Ok(()), sync_dir)?;
         tracing::warn!(
             folder = %folder.display(), from = self.from, to = self.to,
-            "saved the part of this copy's log that the primary does not have"
+            "saved the part of this copy's transaction log that the primary does not have"
         );
         Ok(())
     }

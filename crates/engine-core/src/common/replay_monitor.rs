@@ -106,7 +106,7 @@ pub fn replay_finding(alarm: Option<String>) -> Option<Finding> {
     Finding::warning(
         "a standby does not apply what it receives",
         alarm.into_iter().collect(),
-        "A failover to this standby takes longer, because it must first apply this log.",
+        "A failover to this standby takes longer, because it must first replay this backlog.",
         "follow the advice in the list above.",
     )
 }

@@ -364,7 +364,7 @@ fn spawn(spec: &LaunchSpec) -> io::Result<Pid> {
     let child = command
         .spawn()
         .map_err(|e| io::Error::new(e.kind(), format!("can't start {}: {e}", spec.program.display())))?;
-    pid(child.id()).ok_or_else(|| io::Error::other("no process number"))
+    pid(child.id()).ok_or_else(|| io::Error::other("no PID"))
 }
 
 /// The file with the OOM score of this process. When memory runs out, the kernel first kills the process with

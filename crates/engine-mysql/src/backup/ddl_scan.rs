@@ -93,7 +93,7 @@ impl Mysql {
         let (Some(format), logs) = (format, self.paths.logs()) else { return Ok(scan) };
         Ok(blocking(move || {
             if let Err(error) = scan.read(&logs, &format, end) {
-                tracing::warn!(%error, "can't look for DDL in a part of the binary log");
+                tracing::warn!(%error, "can't look for DDL in a part of the binlog");
                 (scan.last, scan.place) = (end, None);
             }
             scan

@@ -35,7 +35,7 @@ impl MysqlBackups {
             must_keep(&logs, &format, stored, expired_before, room).map_err(EngineError::io("read", logs))
         });
         let seconds = if must_keep.await? { 0 } else { expiry.as_secs() };
-        session.run("keep its log for the store", &format!("set global {SETTING} = {seconds}")).await?;
+        session.run("keep its binlog for the store", &format!("set global {SETTING} = {seconds}")).await?;
         self.return_session(process, session);
         Ok(())
     }

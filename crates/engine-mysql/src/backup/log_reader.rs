@@ -94,7 +94,7 @@ impl BinlogReader {
                 Ok(None) => {}
                 // The number of the next file's first transaction shows whether anything is lost.
                 Err(error) if is_lost(&error) => {
-                    tracing::warn!(file = %path.display(), %error, "can't read a file of the binary log");
+                    tracing::warn!(file = %path.display(), %error, "can't read a file of the binlog");
                     if is_last {
                         return Ok(LogRead::Gone.into());
                     }

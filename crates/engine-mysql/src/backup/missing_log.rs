@@ -18,7 +18,7 @@ use crate::replication::{FETCHED_CHANNEL, serial_applier};
 use crate::session::MysqlSession;
 use crate::state::Mysql;
 
-const ACTION: &str = "apply the log from the store";
+const ACTION: &str = "apply the binlog from the store";
 /// A round ends with the first transaction after so many bytes. It bounds the space that the log needs.
 const ROUND_BYTES: usize = 32 << 20;
 
@@ -30,7 +30,7 @@ impl Mysql {
         progress: &watch::Sender<Progress>,
     ) -> Result<bool, EngineError> {
         let _lock = self.operation_lock.lock().await;
-        self.must_be_standby("fetch its log")?;
+        self.must_be_standby("fetch its binlog")?;
         let mut session = self.new_session().await?;
         let Ok(end) = self.compare_logs(&mut session, "the primary", history).await? else {
             return Ok(false);
@@ -44,7 +44,7 @@ impl Mysql {
 
     pub(crate) async fn append_log(&self, log: LogReader) -> Result<u64, EngineError> {
         let _lock = self.operation_lock.lock().await;
-        self.must_be_standby("fetch its log")?;
+        self.must_be_standby("fetch its binlog")?;
         self.require_recovered().await?;
         let (mut session, from, to) = (self.new_session().await?, log.from, log.to);
         if self.replication_status(&mut session).await?.is_some() {
@@ -101,7 +101,7 @@ impl Mysql {
         };
         self.start_applier(session, ACTION, &start).await?;
         self.wait_for_target(session, from, to).await?.map_err(|(reached, why)| {
-            EngineError::NeedsRebuild(format!("it can't apply the log after {}: {why}", describe(reached)))
+            EngineError::NeedsRebuild(format!("it can't apply the binlog after {}: {why}", describe(reached)))
         })
     }
 }

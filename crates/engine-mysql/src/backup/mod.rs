@@ -82,7 +82,7 @@ pub(super) struct MysqlBackups {
 
 impl Mysql {
     async fn log_format(&self, session: &mut MysqlSession) -> Result<LogFormat, EngineError> {
-        const ACTION: &str = "report which transactions its log lacks";
+        const ACTION: &str = "report which transactions its binlog lacks";
         match self.config.dialect {
             Dialect::MariaDb => Ok(LogFormat::MariaDb),
             Dialect::MySql => {
@@ -134,7 +134,7 @@ impl MysqlBackups {
     /// holds for all that was read before it.
     async fn check_not_diverged(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         let mysql = &self.mysql;
-        let reset = || Some("somebody has reset its binary log".to_owned());
+        let reset = || Some("somebody has reset its binlog".to_owned());
         let why = match mysql.leading() {
             Some(_) if mysql.is_own_log_reset(session).await? => reset(),
             Some(_) => None,
@@ -178,7 +178,7 @@ impl MysqlBackups {
 #[async_trait]
 impl BackupSource for MysqlBackups {
     async fn log_end(&self) -> Result<Position, EngineError> {
-        self.mysql.must_be_primary("read the end of the log")?;
+        self.mysql.must_be_primary("read the end of the binlog")?;
         Ok(log_end::position(self.own_end().await?))
     }
 
@@ -199,11 +199,11 @@ impl BackupSource for MysqlBackups {
 
     /// The log in the store begins with the last transaction. So it is not empty in an idle cluster.
     async fn checkpoint(&self) -> Result<u64, EngineError> {
-        const ACTION: &str = "begin the log in the store";
+        const ACTION: &str = "begin the binlog in the store";
         let epoch = self.mysql.must_be_primary(ACTION)?;
         let (history, end) = (LogHistory { earlier: Vec::new(), epoch }, self.own_end().await?);
         if log_end::epoch_of(end) != epoch {
-            return Err(EngineError::BackupFailed(format!("its log does not end in its epoch {epoch}")));
+            return Err(EngineError::BackupFailed(format!("its binlog does not end in its epoch {epoch}")));
         }
         if self.read_log(&history, end - 1, end).await? != LogRead::Gone {
             return Ok(end - 1);
@@ -226,12 +226,12 @@ impl BackupSource for MysqlBackups {
         let reader = self.reader.clone();
         let read =
             blocking(move || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&request)).await;
-        let found = read.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))?;
+        let found = read.map_err(EngineError::io("read the binlog in", self.mysql.paths.logs()))?;
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
         if let Some(last) = found.last_with_foreign_events {
             tracing::warn!(
-                "the binary log has events that belong to no transaction of the cluster, such as those of \
+                "the binlog has events that belong to no transaction of the cluster, such as those of \
                  another gtid_domain_id: later times need a new base backup"
             );
             self.replay_barrier_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
@@ -251,7 +251,7 @@ impl BackupSource for MysqlBackups {
         }
         let (process, mut session) = self.session().await?;
         let domains: String =
-            session.value("report where its log ends", "select @@global.gtid_binlog_pos").await?;
+            session.value("report where its binlog ends", "select @@global.gtid_binlog_pos").await?;
         self.return_session(process, session);
         // Clients wait, so a log of the cluster's domain alone is not read.
         if domains.split(',').all(|gtid| gtid.starts_with("0-")) {
@@ -259,7 +259,7 @@ impl BackupSource for MysqlBackups {
         }
         let logs = self.mysql.paths.logs();
         let found = blocking(move || log_reader::has_events_after(&logs, end)).await;
-        found.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))
+        found.map_err(EngineError::io("read the binlog in", self.mysql.paths.logs()))
     }
 
     async fn keep_log(&self, from: Option<u64>) -> Result<(), EngineError> {

@@ -26,7 +26,7 @@ use crate::session::{MysqlSession, USER, column};
 use crate::settings::Purpose;
 use crate::state::Mysql;
 
-const ACTION: &str = "replay the log";
+const ACTION: &str = "replay the binlog";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long an applier may have nothing to do before the target counts as missed.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -167,7 +167,7 @@ impl Mysql {
         let (applier, base) = (self.applier(), self.base_end(session, data).await?);
         if !(log.from..=log.to).contains(&base) {
             return Err(EngineError::RestoreFailed(format!(
-                "the base backup ends with the transaction {}, which is not in its log from {} to {}: use \
+                "the base backup ends with the transaction {}, which is not in its binlog from {} to {}: use \
                  another base backup",
                 describe(base),
                 describe(log.from),
@@ -194,7 +194,7 @@ impl Mysql {
             }
             let reached = self.log_end(session).await?.number;
             if reached != log.to {
-                return Err(missed(reached, log.to, "the base backup and the log do not fit together"));
+                return Err(missed(reached, log.to, "the base backup and the binlog do not match"));
             }
         }
         // The first primary of the new cluster may have the `server_id` that has created an event. It would

@@ -93,7 +93,7 @@ impl RelayWriter {
     pub(super) fn finish(mut self, target: u64) -> Result<bool, EngineError> {
         if self.last != target {
             return Err(EngineError::RestoreFailed(format!(
-                "the log has no transaction {}: restore to {}, or to a time",
+                "the binlog has no transaction {}: restore to {}, or to a time",
                 describe(target),
                 describe(self.last)
             )));
@@ -128,7 +128,7 @@ impl RelayWriter {
             return Ok(());
         };
         Err(EngineError::RestoreFailed(format!(
-            "the log {flaw} between {0} and {1}: restore to {0}, or to a time after a later base backup",
+            "the binlog {flaw} between {0} and {1}: restore to {0}, or to a time after a later base backup",
             describe(self.last),
             describe(number)
         )))
@@ -172,7 +172,7 @@ impl RelayWriter {
     }
 
     fn write_error(&self) -> impl FnOnce(io::Error) -> EngineError {
-        EngineError::io("write the log into", self.data.clone())
+        EngineError::io("write the binlog into", self.data.clone())
     }
 }
 

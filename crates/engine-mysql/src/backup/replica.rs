@@ -24,7 +24,7 @@ use crate::dialect::Dialect;
 use crate::session::{MysqlSession, column};
 use crate::state::Mysql;
 
-const ACTION: &str = "apply the log from the store";
+const ACTION: &str = "apply the binlog from the store";
 
 /// These arguments override the settings of a node. A crash may undo the last commits, together with their
 /// GTIDs. The store still has them.
@@ -135,7 +135,7 @@ impl ReplicaDatabase for MysqlReplica {
                 let said = text("Last_SQL_Error").unwrap_or_default();
                 let (_, why) = self.mysql.applier_error(&mut copy.session, said).await;
                 return Err(EngineError::RestoreFailed(format!(
-                    "the database can't apply the log after {}: {why}",
+                    "the database can't apply the binlog after {}: {why}",
                     describe(copy.applied)
                 )));
             }

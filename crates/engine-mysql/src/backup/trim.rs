@@ -16,7 +16,7 @@ use crate::replication::binlogs_in;
 use crate::session::literal;
 use crate::state::Mysql;
 
-const ACTION: &str = "remove old files of its binary log";
+const ACTION: &str = "remove old files of its binlog";
 /// The space that is never the log's. With half of it, a node counts as short of room.
 const RESERVE: u64 = 256 << 20;
 /// A log of this size is not what fills a disk.
@@ -90,7 +90,7 @@ impl Mysql {
         let why = self.remove_old_files(usage, holders).await.unwrap_or_else(|error| Some(error.chain()));
         let held = why.filter(|_| total > limit).map(|why| {
             let (total, free) = (total >> 20, free >> 20);
-            format!("its binary logs take {total} MiB, {free} MiB are free, and the oldest can't go: {why}")
+            format!("its binlogs take {total} MiB, {free} MiB are free, and the oldest can't go: {why}")
         });
         LogRoom { free, held }
     }
@@ -116,7 +116,7 @@ impl Mysql {
         let format = self.log_format(&mut session).await?;
         let files = usage.files.clone();
         let found = blocking(move || usage.removable(&format, holders)).await;
-        let (count, names) = found.map_err(EngineError::io("read the binary log in", self.paths.logs()))?;
+        let (count, names) = found.map_err(EngineError::io("read the binlog in", self.paths.logs()))?;
         let mut why = (!names.is_empty()).then(|| {
             format!("it is kept for {}. Bring back what is missing, or enlarge the disk", names.join(" and "))
         });

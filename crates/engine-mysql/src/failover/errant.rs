@@ -31,7 +31,7 @@ impl Mysql {
         };
         if is_reset {
             self.mark_log_reset()?;
-            return Ok(Some("somebody has reset this standby's binary log".into()));
+            return Ok(Some("somebody has reset this standby's binlog".into()));
         }
         self.errant_transactions(session).await
     }

@@ -184,11 +184,12 @@ impl Mysql {
             }
             Some(fork) if own.end <= fork.end => Ok(own.end),
             Some(fork) => Err(format!(
-                "its log ends at {} of epoch {}, but it has diverged from the log of {} at {} of epoch {}",
+                "its binlog ends at {} of epoch {}, but it has diverged from the binlog of {} at {} of epoch \
+                 {}",
                 own.end, own.epoch, primary, fork.end, fork.epoch
             )),
             None => Err(format!(
-                "its log (epoch {}) has nothing in common with the log of {}",
+                "its binlog (epoch {}) has nothing in common with the binlog of {}",
                 own.epoch, primary
             )),
         })
@@ -251,7 +252,7 @@ fn classify_status(status: &ReplicationStatus) -> FollowOutcome {
     if let Some(error) = &status.applier_error
         && !status.applies
     {
-        return FollowOutcome::Diverged(format!("it can't apply the received log: {error}"));
+        return FollowOutcome::Diverged(format!("it can't apply the relay log: {error}"));
     }
     if status.receiver == "Yes" && status.applies {
         return FollowOutcome::Streaming;

@@ -75,7 +75,7 @@ fn save_files(data: &Path, dialect: Dialect, from: u64, folder: &Path) -> Result
     let mut elsewhere = Vec::new();
     for file in files_after(&files, dialect, from) {
         let to = folder.join(file.file_name().unwrap_or_default());
-        if !safe_fs::link(file, &to).map_err(EngineError::io("save the end of the log in", &to))? {
+        if !safe_fs::link(file, &to).map_err(EngineError::io("save the end of the binlog in", &to))? {
             elsewhere.push((file.as_path(), to));
         }
     }
@@ -97,7 +97,7 @@ fn copy_files(files: &[(&Path, PathBuf)], folder: &Path, free: u64) -> Result<()
     }
     kept_log::check_space(folder, needed, free)?;
     for (file, to) in files {
-        safe_fs::copy(file, to, 0o600, None).map_err(EngineError::io("save the end of the log in", to))?;
+        safe_fs::copy(file, to, 0o600, None).map_err(EngineError::io("save the end of the binlog in", to))?;
     }
     Ok(())
 }

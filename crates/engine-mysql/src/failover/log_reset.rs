@@ -64,8 +64,8 @@ impl Mysql {
     /// them.
     pub(crate) fn kill_after_log_reset(&self) {
         tracing::error!(
-            "somebody has reset this primary's binary log: the database is ended, so that another node \
-             becomes the primary"
+            "somebody has reset this primary's binlog: the database is ended, so that another node becomes \
+             the primary"
         );
         self.standby_registry.close();
         self.guard.kill();
@@ -82,7 +82,7 @@ impl Mysql {
             return remove_file(&mark);
         }
         let to = self.paths.home.join("kept/log-that-was-reset");
-        let failed = || EngineError::io("save the reset binary log in", &to);
+        let failed = || EngineError::io("save the reset binlog in", &to);
         fs::create_dir_all(&to).map_err(failed())?;
         for entry in fs::read_dir(logs).map_err(failed())? {
             let entry = entry.map_err(failed())?;
@@ -96,7 +96,7 @@ impl Mysql {
         }
         tracing::warn!(
             folder = %to.display(),
-            "saved the reset binary log: it may contain transactions that no other node has"
+            "saved the reset binlog: it may contain transactions that no other node has"
         );
         sync_dir(&to)?;
         remove_file(&mark)

@@ -36,7 +36,7 @@ impl Mysql {
         self.cut_replication(&mut session).await?;
         let last = self.apply_all(&mut session).await?;
         if log_end::epoch_of(last.number) >= epoch {
-            return failed(format!("its log already reaches epoch {}", log_end::epoch_of(last.number)));
+            return failed(format!("its binlog already reaches epoch {}", log_end::epoch_of(last.number)));
         }
         // Somebody may have written to the database since it was sealed.
         if let Some(why) = self.errant_transactions(&mut session).await? {

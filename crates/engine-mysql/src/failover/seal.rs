@@ -71,8 +71,7 @@ impl Mysql {
             && status.receiver != "No"
         {
             // If both are stopped, the next start of either would delete the relay log.
-            self.start_applier(session, "continue to apply the received log", self.info().start_applier)
-                .await?;
+            self.start_applier(session, "continue to apply the relay log", self.info().start_applier).await?;
         }
         if status.is_some_and(|status| status.receiver != "No") {
             session.run("stop its receiver", self.info().stop_receiver).await?;
@@ -103,7 +102,7 @@ impl Mysql {
             if !status.applies {
                 self.note_applier_error(session, &status).await?;
                 return Err(EngineError::NeedsRebuild(match status.applier_error {
-                    Some(why) => format!("it can't apply the received log: {why}"),
+                    Some(why) => format!("it can't apply the relay log: {why}"),
                     None => "somebody has stopped its applier".into(),
                 }));
             }

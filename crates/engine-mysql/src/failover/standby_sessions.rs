@@ -64,7 +64,7 @@ impl Mysql {
         &self,
         session: &mut MysqlSession,
     ) -> Result<(), EngineError> {
-        const ACTION: &str = "keep readers' statements out of its log";
+        const ACTION: &str = "keep readers' statements out of its binlog";
         let now: String = session.value(ACTION, "select @@global.init_connect").await?;
         if now.starts_with(BEGIN_SESSION_CALL) || !self.has_begin_session(session, "").await? {
             return Ok(());

@@ -78,8 +78,8 @@ impl Mysql {
         }
         if [own::COPIED_TO, own::SAVED_RELAY_LOG, own::SAVED_LOG_TAIL].iter().any(|f| has(f)) {
             return Err(
-                "it is a cluster node's copy that has not applied all of its log: adopt the primary's \
-                 directory"
+                "it is the data directory of a cluster node that has not applied all of its relay log: adopt \
+                 the primary's directory"
                     .into(),
             );
         }
@@ -111,7 +111,7 @@ impl Mysql {
                 return Err(refuse(format!(
                     "the database can't start with this directory: it was not shut down cleanly, is from \
                      another version, or needs a setting that is missing in [engine.parameters]. Start it \
-                     once with this {} outside trine, and stop it. Its log says: {}",
+                     once with this {} outside trine, and stop it. Its error log says: {}",
                     self.info().product,
                     deciding_lines(&log)
                 )));
@@ -323,7 +323,7 @@ impl DirectoryContent {
         notes.extend(self.findings.iter().cloned());
         if !logs.moved.is_empty() {
             notes.push(format!(
-                "its {} binary logs were moved to {}: the cluster begins new ones",
+                "its {} binlogs were moved to {}: the cluster begins new ones",
                 logs.moved.len(),
                 logs.to.display()
             ));
@@ -363,7 +363,7 @@ impl MovedLogs {
             if let Err(error) = fs::rename(is, was) {
                 tracing::warn!(
                     at = %is.display(), %error,
-                    "can't move a binary log back to its original path"
+                    "can't move a binlog back to its original path"
                 );
             }
         }

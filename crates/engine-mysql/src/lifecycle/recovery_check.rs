@@ -32,9 +32,9 @@ use crate::session::MysqlSession;
 use crate::settings::chosen;
 use crate::state::Mysql;
 
-const ACTION: &str = "compare its data with its binary log";
-const DATA_IS_SHORT: &str = "InnoDB has lost committed transactions that the binary log has";
-const LOG_IS_SHORT: &str = "the binary log has lost transactions that InnoDB has committed";
+const ACTION: &str = "compare its data with its binlog";
+const DATA_IS_SHORT: &str = "InnoDB has lost committed transactions that the binlog has";
+const LOG_IS_SHORT: &str = "the binlog has lost transactions that InnoDB has committed";
 /// How often the LSN is recorded.
 const LSN_INTERVAL: Duration = Duration::from_millis(100);
 /// How much of the log of a start is read, at most.
@@ -109,7 +109,7 @@ impl Mysql {
         record.logs = self.paths.relative_logs().into();
         if let Some(why) = found.or(is_redo_short.then_some(DATA_IS_SHORT)) {
             let (last, lsn, end) = (before.last, before.flushed_lsn, before.binlogs.last());
-            tracing::warn!(?last, now = ?record, lsn, recovered, ?end, "InnoDB and the binary log disagree");
+            tracing::warn!(?last, now = ?record, lsn, recovered, ?end, "InnoDB and the binlog disagree");
             self.account.write(&self.own_file(own::DAMAGED), why.as_bytes())?;
         }
         self.account.write(&self.own_file(own::START), &serde_json::to_vec(&record).unwrap_or_default())

@@ -100,7 +100,7 @@ impl Mysql {
         let mut session = self.session().await?;
         let (processes, dump) = (self.info().process_list, self.info().dump_command);
         let asked = format!("select id from {processes} where command = '{dump}'");
-        let rows = session.rows("report who receives its log", &asked).await?;
+        let rows = session.rows("report who receives its binlog", &asked).await?;
         let all: Vec<u64> = rows.iter().filter_map(|row| crate::session::column(row, 0)).collect();
         self.kill_connections(&mut session, &all).await?;
         self.return_session(session);
@@ -188,7 +188,7 @@ impl Mysql {
                     tracing::warn!(
                         why,
                         log = deciding_lines(&log),
-                        "the database can't cut off the end of its log, so it commits this part"
+                        "the database can't cut off the end of its binlog, so it commits this part"
                     );
                     self.log_mark.store(self.log_length(), Ordering::Relaxed);
                     let (spec, _) = self.prepare()?;
@@ -215,7 +215,9 @@ impl Mysql {
             let mut session = self.session().await?;
             match self.disable_session_logging(&mut session).await {
                 Ok(()) => self.return_session(session),
-                Err(e) => tracing::warn!(error = %e.chain(), "readers of this copy may write to its log"),
+                Err(e) => {
+                    tracing::warn!(error = %e.chain(), "readers on this standby may write to its binlog")
+                }
             }
             self.apply_relay_log().await?;
         }

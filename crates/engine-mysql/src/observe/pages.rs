@@ -46,7 +46,7 @@ impl Mysql {
             let _turn = this.suspect_pages.turn.lock().await;
             let pages = std::mem::take(&mut *this.suspect_pages.waiting());
             if !this.check_pages(pages).await {
-                tracing::info!("the database's log names a damaged page, but the files show no damage");
+                tracing::info!("the database's error log names a damaged page, but the files show no damage");
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         });

@@ -25,7 +25,7 @@ impl Mysql {
         let logs = self.paths.logs();
         let files = binlogs_in(&logs).map_err(EngineError::io("read", logs))?;
         match files.last().filter(|last| !is_closed(last)) {
-            Some(last) => self.cut_log(last, "the end of its log").await,
+            Some(last) => self.cut_log(last, "the end of its binlog").await,
             None => Ok(0),
         }
     }
@@ -52,7 +52,7 @@ impl Mysql {
         let (name, node) = (file.file_name().unwrap_or_default().to_string_lossy(), self.config.me.as_str());
         let kept = self.paths.home.join("kept");
         let folder = kept.join(format!("cut-{}-{name}", self.clock.wall_ms()));
-        let failed = || EngineError::io("save the end of the log in", &folder);
+        let failed = || EngineError::io("save the end of the binlog in", &folder);
         let bytes = length.saturating_sub(end);
         kept_log::check_space(&folder, bytes, kept_log::free_space(&self.paths.home)?)?;
         let copy = || {

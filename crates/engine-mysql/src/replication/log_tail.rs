@@ -39,7 +39,7 @@ impl Mysql {
             return Ok(true);
         }
         let data = &self.paths.data;
-        let failed = || EngineError::io("save the end of the log in", data);
+        let failed = || EngineError::io("save the end of the binlog in", data);
         if !self.paths.leading().exists() {
             return Ok(false);
         }
@@ -55,10 +55,10 @@ impl Mysql {
 
     fn copy_tail(&self, fresh: &Path) -> Result<(), EngineError> {
         let data = &self.paths.data;
-        let failed = || EngineError::io("save the end of the log in", data);
+        let failed = || EngineError::io("save the end of the binlog in", data);
         remove_tree(fresh)?;
         self.account.make_dir(fresh)?;
-        let files = uncommitted_files(&self.paths.logs()).map_err(unreadable("the end of its log"))?;
+        let files = uncommitted_files(&self.paths.logs()).map_err(unreadable("the end of its binlog"))?;
         copy_files(&files, fresh, self.account.owner()).map_err(failed())?;
         sync_dir(fresh)
     }
@@ -133,7 +133,7 @@ impl Mysql {
             }
             Ok::<_, io::Error>(last.map(|last| (files, last)))
         });
-        let found = found.await.map_err(unreadable("the end of its log"))?;
+        let found = found.await.map_err(unreadable("the end of its binlog"))?;
         if found.is_none() && limit == u64::MAX {
             self.remove_saved_tail()?;
         }
@@ -141,7 +141,7 @@ impl Mysql {
     }
 
     async fn apply_up_to(&self, files: &[PathBuf], last: &LogEnd) -> Result<(), EngineError> {
-        self.apply_logs(files, last, "the end of its log").await
+        self.apply_logs(files, last, "the end of its binlog").await
     }
 }
 

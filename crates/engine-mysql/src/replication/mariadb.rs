@@ -52,7 +52,7 @@ impl Mysql {
     async fn set_position_to_log_end(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         let (applied, written) = log_ends(session).await?;
         if applied.number < written.number {
-            const ACTION: &str = "continue from the end of its own log";
+            const ACTION: &str = "continue from the end of its own binlog";
             // The primary would send a missing domain again from its beginning. A clone's binlog lacks some.
             let both = "select concat(@@global.gtid_binlog_pos, ',', @@global.gtid_slave_pos)";
             let position = first_of_each_domain(&session.value::<String>(ACTION, both).await?);

@@ -28,9 +28,9 @@ impl Mysql {
                 received = %status.received.text,
                 "applying transactions that were received, but not applied, before the start"
             );
-            self.start_applier(&mut session, "apply the received log", self.info().start_applier).await?;
+            self.start_applier(&mut session, "apply the relay log", self.info().start_applier).await?;
             self.apply_all(&mut session).await.map_err(|e| EngineError::StartFailed {
-                why: "the received log can't be applied".into(),
+                why: "the relay log can't be applied".into(),
                 log: e.chain(),
             })?;
         }

@@ -27,13 +27,13 @@ impl Mysql {
     /// [`EngineError::StartFailed`]: the last file is damaged or missing, so the copy can't be used.
     pub(crate) async fn close_relay_log(&self) -> Result<(), EngineError> {
         let failed = |error: io::Error| match error.kind() {
-            ErrorKind::InvalidData | ErrorKind::NotFound => unreadable("the received log")(error),
-            _ => EngineError::io("close the received log in", self.paths.logs())(error),
+            ErrorKind::InvalidData | ErrorKind::NotFound => unreadable("the relay log")(error),
+            _ => EngineError::io("close the relay log in", self.paths.logs())(error),
         };
         let (logs, owner) = (self.paths.logs(), self.account.owner());
         let Some((listed, last)) = read_index(&logs).map_err(failed)? else { return Ok(()) };
         // An applier stops with an error at a part of an event, perhaps before it has applied the rest.
-        self.cut_log(&last, "the received log").await?;
+        self.cut_log(&last, "the relay log").await?;
         blocking(move || add_closing_file(&logs, &listed, &last, owner)).await.map_err(failed)
     }
 }

@@ -30,7 +30,7 @@ impl Mysql {
     pub(crate) fn save_relay_log(&self) -> Result<(), EngineError> {
         let (saved, fresh) = (self.log_file(own::SAVED_RELAY_LOG), self.log_file(own::SAVED_RELAY_LOG_NEW));
         let logs = &self.paths.logs();
-        let failed = || EngineError::io("save the received log in", logs);
+        let failed = || EngineError::io("save the relay log in", logs);
         if !saved.exists() {
             self.account.make_dir(&fresh)?;
             for name in relay_log_files(logs).map_err(failed())? {
@@ -53,16 +53,16 @@ impl Mysql {
         if !saved.exists() {
             return Ok(());
         }
-        let files = numbered_files(&saved).map_err(unreadable("the received log"))?;
+        let files = numbered_files(&saved).map_err(unreadable("the relay log"))?;
         if let Some(last) = files.last() {
-            self.cut_log(last, "the received log").await?;
+            self.cut_log(last, "the relay log").await?;
         }
         let all = files.clone();
-        let last = blocking(move || last_in_relay_log(&all)).await.map_err(unreadable("the received log"))?;
+        let last = blocking(move || last_in_relay_log(&all)).await.map_err(unreadable("the relay log"))?;
         for file in &files {
             self.account.chown(file)?;
         }
-        self.apply_logs(&files, &last, "the received log").await?;
+        self.apply_logs(&files, &last, "the relay log").await?;
         remove_tree(&saved)?;
         sync_dir(&self.paths.logs())
     }

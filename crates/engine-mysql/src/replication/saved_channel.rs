@@ -20,7 +20,7 @@ use crate::dialect::mariadb::binlog;
 use crate::session::{MysqlSession, column};
 use crate::state::Mysql;
 
-const ACTION: &str = "apply the log that was set aside";
+const ACTION: &str = "apply the binlog that was set aside";
 const LOG: &str = "received-saved.000001";
 const INDEX: &str = "received-saved.index";
 const SAVED_CHANNEL: &str = "saved";
@@ -141,7 +141,7 @@ fn write_log(files: &[PathBuf], mut from: u64, to: u64, path: &Path, owner: Owne
         }
     }
     if from < to {
-        return Err(io::Error::other(format!("the log that was set aside lacks the transaction {to}")));
+        return Err(io::Error::other(format!("the binlog that was set aside lacks the transaction {to}")));
     }
     log.flush()
 }

@@ -79,7 +79,7 @@ impl Mysql {
                 && self.is_log_reset_now().await?
             {
                 self.kill_after_log_reset();
-                return Err(io::Error::other("the binary log was reset"));
+                return Err(io::Error::other("the binlog was reset"));
             }
             to.write_all(&packet).await?;
             if let Some(received) = received.filter(|_| is_log_request(&packet)) {

@@ -15,7 +15,7 @@ use crate::dialect::{Dialect, GtidSet};
 use crate::session::column;
 use crate::state::Mysql;
 
-const ACTION: &str = "report the end of its log";
+const ACTION: &str = "report the end of its binlog";
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Mysql {

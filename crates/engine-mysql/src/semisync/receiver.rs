@@ -135,7 +135,7 @@ async fn forward_connections(listener: TcpListener, route: ReceiverRoute, cut_af
         open.spawn(async move {
             if let Err(error) = forward_connection(receiver, &route, must_exceed).await {
                 let upstream = &route.upstream;
-                tracing::debug!(%upstream, %error, "the connection to the primary's log has ended");
+                tracing::debug!(%upstream, %error, "the connection to the primary's binlog has ended");
             }
         });
         while open.try_join_next().is_some() {}
@@ -277,7 +277,7 @@ async fn reconcile_receiver(
                     // diverged.
                     tracing::error!(
                         why,
-                        "this copy has diverged from the primary's log: its receiver is stopped"
+                        "this standby has diverged from the primary's binlog: its receiver is stopped"
                     );
                     session.run("stop its receiver", engine.info().stop_receiver).await?;
                     progress.send_modify(|p| p.streaming = false);

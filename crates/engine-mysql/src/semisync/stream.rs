@@ -47,7 +47,7 @@ impl Mysql {
                 .has_known_transaction(read, names.lock().unwrap_or_else(PoisonError::into_inner).as_mut())
             {
                 self.kill_after_log_reset();
-                return Err(io::Error::other("the binary log was reset"));
+                return Err(io::Error::other("the binlog was reset"));
             }
             to.write_all(read).await?;
             to.flush().await?;

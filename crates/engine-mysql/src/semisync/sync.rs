@@ -140,7 +140,7 @@ impl Mysql {
         let before = self.unacknowledged_count(&mut session).await?;
         if self.is_own_log_reset(&mut session).await? {
             self.kill_after_log_reset();
-            return failed("somebody has reset this primary's binary log");
+            return failed("somebody has reset this primary's binlog");
         }
         let last = self.log_end(&mut session).await?.number;
         let mut first = log_end::epoch_of(last) < epoch;

@@ -154,7 +154,7 @@ impl Mysql {
                 // Checked only now: if the log is not reset now, it was complete when `executed` was read.
                 if self.is_own_log_reset(&mut session).await.map_err(io::Error::other)? {
                     self.kill_after_log_reset();
-                    return Err(io::Error::other("the binary log was reset"));
+                    return Err(io::Error::other("the binlog was reset"));
                 }
                 self.return_session(session);
                 let has = match restrict_request(&payload, &executed) {
@@ -163,7 +163,9 @@ impl Mysql {
                         has
                     }
                     None => {
-                        tracing::warn!("can't read a standby's request for the log: passing it on unchanged");
+                        tracing::warn!(
+                            "can't read a standby's request for the binlog: passing it on unchanged"
+                        );
                         GtidSet::default()
                     }
                 };

@@ -117,7 +117,7 @@ impl WaitWitness for Rounds {
     }
 
     fn reason(&self) -> &'static str {
-        "answers wait until the standbys have an asynchronous commit or a sequence's number"
+        "answers wait until the standbys have an asynchronous commit or a sequence's value"
     }
 }
 

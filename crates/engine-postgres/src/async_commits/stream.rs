@@ -114,7 +114,7 @@ impl Connection {
                 code.levelled.get_or_try_init(|| code.level_sequences(&engine)).await.copied()
             });
             if let Err(error) = level.await? {
-                tracing::warn!(error = error.chain(), "another copy may have lower positions of sequences");
+                tracing::warn!(error = error.chain(), "sequences may be behind on another node");
             }
         }
         Ok(self)

@@ -98,7 +98,7 @@ impl PostgresBackups {
     }
 
     async fn log_state(&self) -> Result<LogState, EngineError> {
-        let rows = self.query("report the end of its log", LOG_STATE, &[]).await?;
+        let rows = self.query("report the end of its WAL", LOG_STATE, &[]).await?;
         let row = rows.first().ok_or(EngineError::NotRunning)?;
         let offset = |column: usize| row.get::<_, Option<&str>>(column).and_then(parse_lsn);
         let epoch = row.get::<_, Option<i64>>(1).map(|timeline| Epoch(timeline.cast_unsigned()));
@@ -126,7 +126,7 @@ impl PostgresBackups {
         match self.log_state().await? {
             LogState { is_standby: false, flushed: Some(end), layout, .. } => Ok((end, layout)),
             _ => Err(EngineError::WrongRole {
-                operation: "read the end of the log",
+                operation: "read the end of the WAL",
                 found: Role::Standby,
                 needed: Role::Primary,
             }),
@@ -188,7 +188,7 @@ impl BackupSource for PostgresBackups {
             from pg_replication_slots, \
             least($2::pg_lsn, case when pg_is_in_recovery() then pg_last_wal_replay_lsn() end) target \
             where slot_name::text = $1 and restart_lsn < target";
-        let action = "keep its log for the store";
+        let action = "keep its WAL for the store";
         for statement in [DROP_LOST, CREATE] {
             self.query(action, statement, &[(&STORE_SLOT, Type::TEXT)]).await?;
         }

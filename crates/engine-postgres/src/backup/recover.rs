@@ -150,8 +150,8 @@ pub(super) fn check_reached(
         return Ok(());
     }
     Err(EngineError::RestoreFailed(format!(
-        "PostgreSQL has ended the replay at {}, before the target {}: the log is damaged there. Restore to \
-         this position, or to a time after a later base backup",
+        "PostgreSQL has ended the replay at {}, before the target {}: the WAL is damaged there. Restore to \
+         this LSN, or to a time after a later base backup",
         lsn(end),
         lsn(log.to)
     )))

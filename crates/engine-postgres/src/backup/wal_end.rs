@@ -49,8 +49,9 @@ struct Record {
 pub(crate) fn find_end(wal: &Path, layout: WalLayout, line: &TimelineHistory, from: u64) -> io::Result<u64> {
     let page = (None, vec![0; to_index(layout.page)?]);
     let mut reader = WalReader { wal, layout, line, file: None, page };
-    let mut last =
-        reader.any_record(from)?.ok_or_else(|| io::Error::other("the checkpoint is not in the log"))?;
+    let mut last = reader
+        .any_record(from)?
+        .ok_or_else(|| io::Error::other("the checkpoint record is not in the WAL"))?;
     while let Some(next) =
         reader.any_record(layout.next_record(last.end))?.filter(|r| r.previous == last.start)
     {

@@ -35,7 +35,7 @@ impl WalWriter {
     ) -> Result<u64, EngineError> {
         while !bytes.is_empty() {
             let written = self.write_one_file(history, at, bytes);
-            let written = written.map_err(EngineError::io("write the log into", &self.wal))?;
+            let written = written.map_err(EngineError::io("write the WAL into", &self.wal))?;
             (at, bytes) = (at + written as u64, bytes.get(written..).unwrap_or_default());
         }
         Ok(at)

@@ -104,7 +104,7 @@ impl Postgres {
     pub(crate) async fn stop_if_below_floor(&self, session: &PgSession) -> bool {
         let (Ok(control), Ok(running)) = (self.control().await, running(session).await) else { return false };
         let Some((name, least)) = above(control.min_settings, &running).pop_first() else { return false };
-        self.notice(format!("{} restarts: the log of its primary needs {name} = {least}", self.config.me));
+        self.notice(format!("{} restarts: the WAL of its primary needs {name} = {least}", self.config.me));
         self.guard.signal(Signal::INT)
     }
 }

@@ -104,7 +104,7 @@ impl Postgres {
     }
 
     async fn standby_progress(&self, database: u32) -> Result<Vec<Row>, EngineError> {
-        let failed = || EngineError::sql("report the positions of its standbys");
+        let failed = || EngineError::sql("report the LSNs of its standbys");
         let mut kept = self.logical.gate_session.lock().await;
         let open = match kept.take().filter(|s| s.database == database && !s.session.client.is_closed()) {
             Some(open) => open,

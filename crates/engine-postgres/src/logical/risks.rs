@@ -83,9 +83,12 @@ impl Postgres {
             if is_lost {
                 add("is invalid: drop it, and start its consumer again", None);
             } else if level != Decoding::WithCopies {
-                add("ends with this primary: upgrade to PostgreSQL 17.5 or later, or drop it", None);
+                add(
+                    "is lost when the primary changes: upgrade to PostgreSQL 17.5 or later, or drop it",
+                    None,
+                );
             } else if slot.two_phase && !reports.is_empty() {
-                add("ends with this primary: create it without two_phase", None);
+                add("is lost when the primary changes: create it without two_phase", None);
             } else {
                 for (node, report) in &reports {
                     let why = match report {

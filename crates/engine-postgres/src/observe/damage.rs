@@ -80,7 +80,7 @@ impl Postgres {
     pub(crate) fn mark_damaged(&self, database: u32, what: String) {
         let mut found = self.damage.found.lock().unwrap_or_else(PoisonError::into_inner);
         if found.is_none() && self.database_pid().is_ok_and(|running| running == database) {
-            tracing::error!(what, "the copy is damaged");
+            tracing::error!(what, "the data directory is damaged");
             *found = Some(what);
         }
     }

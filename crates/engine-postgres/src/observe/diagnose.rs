@@ -80,9 +80,9 @@ impl Postgres {
         found.extend(pending_findings(texts(&session, PENDING).await?));
         found.extend(altered_findings(altered::read(&self.paths.data)?.into_keys().collect()));
         found.extend(Finding::warning(
-            "too little log is kept for the other nodes",
+            "too little WAL is retained for the other nodes",
             texts(&session, SHORT_LOG).await?,
-            "After a failover under load, the former primary may need a whole new copy.",
+            "After a failover under load, the former primary may need a full rebuild.",
             "set max_slot_wal_keep_size to at least twice max_wal_size.",
         ));
         found.extend(self.tablespace_findings()?);
@@ -213,10 +213,10 @@ fn rule_findings(
 
 fn unauthorized_findings(receivers: Vec<String>) -> Option<Finding> {
     Finding::warning(
-        "a client receives the log under the name of a standby",
+        "a client receives WAL under the name of a standby",
         receivers,
         "Commits that only this client has acknowledged are on no standby, and can be lost with the primary.",
-        "give the tool its own application_name, or revoke the role's right to replicate (alter role … \
+        "give the tool its own application_name, or revoke the role's REPLICATION attribute (alter role … \
          noreplication).",
     )
 }
@@ -256,14 +256,14 @@ fn standby_slot_findings(slots: Vec<String>) -> Option<Finding> {
     Finding::note(
         "replication slots of users on a standby",
         slots,
-        "The standby keeps the log until their clients have read it. A rewind or a rebuild removes them.",
+        "The standby retains WAL until their clients have read it. A rewind or a rebuild removes them.",
         "drop the slots that nobody uses: select pg_drop_replication_slot('…')",
     )
 }
 
 fn unarchived_findings(files: Vec<String>) -> Option<Finding> {
     Finding::warning(
-        "the log of a former primary waits in unarchived/",
+        "the WAL of a former primary waits in unarchived/",
         files,
         "The archive may lack these files. A restore ends at the first file that is missing.",
         "make archive_command work on this node. The agent then archives the files, and removes them. If \
@@ -280,9 +280,9 @@ fn archive_finding(file: &str, fails: bool, waiting: i64, is_unset: bool) -> Opt
         (false, false) => return None,
     };
     Finding::warning(
-        "the log is not archived",
+        "WAL is not being archived",
         vec![place],
-        "The log is kept until it is archived, and fills the disk. A restore ends where the archive ends.",
+        "WAL is retained until it is archived, and fills the disk. A restore ends where the archive ends.",
         "see the messages of the command in log/database.log.",
     )
 }

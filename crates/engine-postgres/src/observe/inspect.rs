@@ -145,7 +145,7 @@ impl Postgres {
         if let Ok(database) = database
             && asked.is_ok_and(|rows| rows.is_ok_and(|rows| !rows.is_empty()))
         {
-            let what = "PostgreSQL has read a page with a wrong checksum: its log names the file";
+            let what = "PostgreSQL has read a page with a wrong checksum: its server log names the file";
             self.mark_damaged(database, what.to_owned());
         }
         Ok(())
@@ -249,7 +249,7 @@ fn replay_alarm(problem: ReplayProblem) -> &'static str {
              end the transaction, or lower max_standby_streaming_delay"
         }
         ReplayProblem::Stalled => {
-            "the replay stands still although there is more to apply, so readers see older and older data: \
+            "WAL replay has stalled although there is more to apply, so readers see increasingly stale data: \
              see log/database.log"
         }
     }

@@ -33,7 +33,7 @@ impl Postgres {
             tokio::spawn(async move {
                 tokio::time::sleep(FLUSH_DELAY).await;
                 if let Err(error) = self.complete_record().await {
-                    tracing::debug!(error = error.chain(), "can't flush the log for strong readers");
+                    tracing::debug!(error = error.chain(), "can't flush the WAL for strong readers");
                 }
             });
         }
@@ -45,7 +45,7 @@ impl Postgres {
         self.is_flush_due.store(false, Ordering::SeqCst);
         if self.offset(Role::Primary).await?.is_multiple_of(PAGE) {
             let session = self.session().await?;
-            session.run("flush its log", FLUSH).await?;
+            session.run("flush its WAL", FLUSH).await?;
             self.return_session(session);
         }
         Ok(())

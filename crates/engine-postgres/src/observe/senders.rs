@@ -42,7 +42,7 @@ impl Postgres {
                     let from: String = row.get(7);
                     tracing::error!(
                         %role, %from, %node,
-                        "ended a connection: it received the log under the name of a node's standby"
+                        "ended a connection: it received WAL under the name of a node's standby"
                     );
                     self.record_unauthorized(format!("role {role:?} (from {from}) under the name of {node}"));
                     end.push(row.get::<_, i32>(5));
@@ -59,7 +59,7 @@ impl Postgres {
             let ended =
                 client.execute("select pg_terminate_backend(pid) from unnest($1::int[]) pid", &[&end]).await;
             if let Err(error) = ended {
-                tracing::warn!(%error, "can't end connections that receive the log under a wrong name");
+                tracing::warn!(%error, "can't end connections that receive WAL under a wrong name");
             }
         }
         found
@@ -83,10 +83,7 @@ impl Postgres {
 pub(crate) fn alarm(unauthorized: &[String]) -> Option<String> {
     let who = unauthorized.join("; ");
     (!unauthorized.is_empty()).then(|| {
-        format!(
-            "a client receives the database's log under the name of a standby: {who}. Such connections are \
-             ended"
-        )
+        format!("a client receives WAL under the name of a standby: {who}. Such connections are ended")
     })
 }
 

@@ -77,7 +77,7 @@ impl Postgres {
         let asked = client.query_opt(OLDEST_WRITER, &[&STALL_TIMEOUT.as_secs_f64()]).await;
         let row =
             asked.inspect_err(|error| tracing::debug!(%error, "can't look for large writes")).ok()??;
-        let mut alarm = "all commits wait until a standby has received a large amount of log".to_owned();
+        let mut alarm = "all commits wait until a standby has received a large amount of WAL".to_owned();
         if let (Ok(pid), Ok(role), Ok(database)) =
             (row.try_get::<_, i32>(0), row.try_get::<_, &str>(1), row.try_get::<_, &str>(2))
         {

@@ -115,7 +115,7 @@ impl Postgres {
         let run = self.archive_run.fetch_add(1, Ordering::SeqCst) + 1;
         let _one = self.archive_lock.lock().await;
         if let Err(error) = self.archive_missing(run, leads).await {
-            tracing::warn!(error = error.chain(), "can't complete the archive of the log now");
+            tracing::warn!(error = error.chain(), "can't complete the WAL archive now");
         }
     }
 
@@ -292,7 +292,7 @@ impl Postgres {
         self.account.make_dir(&folder)?;
         let room = rustix::fs::statvfs(&folder).map_or(0, |s| s.f_bavail.saturating_mul(s.f_frsize));
         let needed = ready.saturating_mul(self.control().await?.segment);
-        let text = format!("{ready} files of the log that {} has not archived", self.config.me);
+        let text = format!("{ready} WAL files that {} has not archived", self.config.me);
         let notice = if needed > room / 2 {
             format!("there is no space to keep {text}: they need {needed} bytes")
         } else if !self.shell(SAVE_SCRIPT, &[&folder.display().to_string()]).await? {
@@ -300,11 +300,11 @@ impl Postgres {
         } else {
             tracing::info!(
                 files = ready, folder = %folder.display(),
-                "kept the files of the log that this former primary has not archived"
+                "kept the WAL files that this former primary has not archived"
             );
             return Ok(());
         };
-        tracing::error!(%notice, "the archive may lack a part of the log");
+        tracing::error!(%notice, "the archive may lack some WAL");
         self.notice(notice);
         Ok(())
     }

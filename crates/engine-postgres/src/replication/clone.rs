@@ -118,7 +118,7 @@ impl Postgres {
             // The old copy may be damaged, so this error does not stop the replacement.
             tracing::warn!(
                 error = error.chain(),
-                "can't keep the files of the log that the old copy has not archived"
+                "can't keep the WAL files that the old copy has not archived"
             );
         }
     }

@@ -107,7 +107,7 @@ impl Postgres {
             }
             if !gets_log {
                 let (end, needed) = (lsn(log.end), lsn(control.consistent_at));
-                let why = format!("its log ends at {end}, and its data needs the log up to {needed}");
+                let why = format!("its WAL ends at {end}, and its data needs the WAL up to {needed}");
                 return Err(EngineError::NeedsRebuild(why));
             }
         }
@@ -129,7 +129,7 @@ impl Postgres {
             // A restart point removes files, and a missing file looks like the end of the log.
             let after = ControlData::read(&binaries, &self.account, data).await?;
             if after.checkpoint == control.checkpoint {
-                return Ok((after, log.map_err(EngineError::io("read the log in", data))?));
+                return Ok((after, log.map_err(EngineError::io("read the WAL in", data))?));
             }
             control = after;
         }

@@ -130,7 +130,7 @@ impl Postgres {
             safe_fs::copy(&last, &fresh, 0o600, owner)?;
             safe_fs::rename(&fresh, &first)
         };
-        blocking(copy).await.map_err(EngineError::io("copy the log's last file to", &folder))?;
+        blocking(copy).await.map_err(EngineError::io("copy the last WAL segment to", &folder))?;
         // `pg_receivewal` flushes the folders only for files that it creates.
         [&folder, &self.paths.wal()].into_iter().try_for_each(|folder| sync_folder(folder))?;
 
@@ -187,7 +187,7 @@ impl Postgres {
 /// Can be repeated after a crash: each file only adds to the one that it replaces.
 fn move_up(wal: &Path, layout: WalLayout) -> Result<Option<u64>, EngineError> {
     let (folder, mut last) = (wal.join(FOLDER), None);
-    let failed = || EngineError::io("move the log from", &folder);
+    let failed = || EngineError::io("move the WAL from", &folder);
     // Few replays need this, so it must not stop a seal or a start.
     if let Err(error) = complete_old_timeline(wal, &folder, layout) {
         tracing::warn!(%error, "can't complete the last file of the old timeline");

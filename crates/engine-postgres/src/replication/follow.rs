@@ -124,7 +124,7 @@ impl Postgres {
         let usual = self.live().render(&self.config, &self.paths, &self.name_suffix);
         write_readable(&self.paths.conf.join("live.conf"), &format!("{usual}wal_init_zero = off\n"))?;
         self.reload()?;
-        let failed = || EngineError::sql("report how much log it has");
+        let failed = || EngineError::sql("report how much WAL it has");
         let has_file = format!("select where pg_last_wal_receive_lsn() > '{}'", lsn(fork.end));
         let has_file = session.client.prepare(&has_file).await.map_err(failed())?;
         let began = self.clock.now();
@@ -238,7 +238,7 @@ pub(crate) fn without_prefix(line: &str) -> Option<&str> {
 fn missing_log(end: u64, upstream: &Upstream, history: &EpochHistory) -> Option<String> {
     let start = history.log_start.filter(|start| end < *start)?;
     Some(format!(
-        "its log ends at {}, but {} only has the log from {} on",
+        "its WAL ends at {}, but {} only has the WAL from {} on",
         lsn(end),
         upstream.node,
         lsn(start)
@@ -282,7 +282,7 @@ pub(crate) fn divergence(own: &EpochHistory, other: &EpochHistory, upstream: &Up
     match own.common_prefix(other) {
         Some(fork) if own.end <= fork.end => None,
         Some(fork) => Some(format!(
-            "its log ends at {} of epoch {}, but the log of {} diverged at {} of epoch {}",
+            "its WAL ends at {} of epoch {}, but the WAL of {} diverged at {} of epoch {}",
             lsn(own.end),
             own.epoch,
             upstream.node,
@@ -290,7 +290,7 @@ pub(crate) fn divergence(own: &EpochHistory, other: &EpochHistory, upstream: &Up
             fork.epoch
         )),
         None => Some(format!(
-            "its log (epoch {}) has nothing in common with the log of {}",
+            "its WAL (epoch {}) has nothing in common with the WAL of {}",
             own.epoch, upstream.node
         )),
     }

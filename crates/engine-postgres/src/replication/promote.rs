@@ -172,7 +172,7 @@ impl Postgres {
             let empty = file.map_err(EngineError::io("look at", &path))?.len() == 0;
             match (timeline >= epoch.0, empty) {
                 (true, true) => crate::paths::remove_file(&path)?,
-                (true, false) => return failed(format!("its log already contains timeline {timeline}")),
+                (true, false) => return failed(format!("its WAL already contains timeline {timeline}")),
                 (false, _) => {}
             }
         }
@@ -201,7 +201,7 @@ impl Postgres {
 
     pub(crate) async fn set_members(&self, members: &BTreeSet<NodeName>) -> Result<(), EngineError> {
         let session = self.session().await?;
-        self.must_be_primary(&session, "keep the log for its members").await?;
+        self.must_be_primary(&session, "keep the WAL for its members").await?;
         self.update_slots(&session, members).await?;
         self.return_session(session);
         Ok(())
@@ -218,7 +218,7 @@ impl Postgres {
 
     pub(crate) async fn history(&self) -> Result<EpochHistory, EngineError> {
         let session = self.session().await?;
-        let primary = self.must_be_primary(&session, "report its history").await?;
+        let primary = self.must_be_primary(&session, "report its timeline history").await?;
         self.return_session(session);
         let wal = self.paths.wal();
         let path = wal.join(timeline::file_name(primary.timeline));

@@ -188,7 +188,7 @@ impl Postgres {
         if !control.is_shut_down() {
             return Err(EngineError::StopFailed(format!("its state is: {}", control.state)));
         }
-        progress.send_replace(Progress { phase: "saving the diverged log".into(), done: 0, total: None });
+        progress.send_replace(Progress { phase: "saving the diverged WAL".into(), done: 0, total: None });
         self.save_log_tail(&own, fork, history.epoch, control.segment)?;
         self.set_diverged_log(None);
         self.save_unarchived().await?;
@@ -396,7 +396,7 @@ fn copy_wal_files(
         let length = end.saturating_sub(number.saturating_mul(segment)).min(segment);
         let length = length.next_multiple_of(PAGE);
         safe_fs::copy_prefix(path, &to, length)
-            .map_err(EngineError::io("save the cut-off end of the log in", &to))?;
+            .map_err(EngineError::io("save the cut-off end of the WAL in", &to))?;
     }
     Ok(())
 }

@@ -64,7 +64,7 @@ impl Postgres {
             if wanted.contains(&slot) {
                 tracing::warn!(
                     %slot,
-                    "a replication slot has lost its log and is replaced: its standby was away for too long"
+                    "a replication slot has lost its WAL and is replaced: its standby was away for too long"
                 );
             }
         }
@@ -89,13 +89,13 @@ impl Postgres {
             && !absent.is_empty()
             && let Err(error) = self.give_up_log(&absent, free).await
         {
-            tracing::warn!(error = error.chain(), "can't give up the log of absent nodes");
+            tracing::warn!(error = error.chain(), "can't give up the WAL of absent nodes");
         }
         LogRoom { free, held: None }
     }
 
     async fn give_up_log(&self, slots: &[String], free: u64) -> Result<(), EngineError> {
-        const ACTION: &str = "give up the log of absent nodes";
+        const ACTION: &str = "give up the WAL of absent nodes";
         let least = if free < MIN_FREE { 0 } else { free.saturating_mul(MAX_HELD_PER_FREE) };
         let session = self.session().await?;
         let given_up =
@@ -104,8 +104,8 @@ impl Postgres {
         for row in &given_up {
             let slot: &str = row.get(0);
             self.notice(format!(
-                "{} has given up the log in the slot {slot}, because its disk fills: that node may need \
-                 a new copy",
+                "{} has given up the WAL in the slot {slot}, because its disk is filling up: that node may \
+                 need a rebuild",
                 self.config.me
             ));
         }

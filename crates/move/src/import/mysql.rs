@@ -98,7 +98,7 @@ pub(super) async fn import(
     for definer in missing_definers(&mut root).await.map_err(failed("can't check the restored objects"))? {
         note(&format!(
             "there is no user {definer}: the views, routines, triggers and events of this user do not run. \
-             Create the user, with the rights that they need"
+             Create the user, with the privileges that they need"
         ));
     }
     Ok(format!("{} statements were restored", done.statements))

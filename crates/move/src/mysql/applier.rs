@@ -187,7 +187,7 @@ impl Applier {
         for start in starts(files, &self.applied.position, end) {
             let mut file = LogFile::open(&work.source, &start).await?;
             if start.file == self.applied.position.file && ![0, file.began].contains(&self.applied.began) {
-                return Err(MoveInError::failed("the source's log was reset"));
+                return Err(MoveInError::failed("the source's binlog was reset"));
             }
             (self.applied.position.file, self.applied.position.offset, self.applied.began) =
                 (start.file, file.offset, file.began);
@@ -201,7 +201,7 @@ impl Applier {
         }
         let reached = &self.applied.position;
         if reached.file != end.file || reached.offset != end.offset || reached.offset > u32::MAX.into() {
-            return Err(MoveInError::failed("the source's log ends early"));
+            return Err(MoveInError::failed("the source's binlog ends early"));
         }
         self.save().await
     }
@@ -229,7 +229,7 @@ impl Applier {
                 }
                 Entry::Rows(event) => self.take_rows(event).await?,
                 Entry::Unknown(kind) => {
-                    return Err(stranded(format!("the source's log has an event of the kind {kind}")));
+                    return Err(stranded(format!("the source's binlog has an event of the kind {kind}")));
                 }
                 Entry::Statement(statement) => match statement.purpose() {
                     Purpose::Begin => is_inside = true,
@@ -241,7 +241,7 @@ impl Applier {
                     }
                     Purpose::Definition => self.define(work, &statement).await?,
                     Purpose::Unsupported(what) => {
-                        return Err(stranded(format!("the source's log has {what}")));
+                        return Err(stranded(format!("the source's binlog has {what}")));
                     }
                 },
             }
@@ -255,7 +255,7 @@ impl Applier {
                 }
             }
         }
-        if is_inside { Err(stranded("the source's log ends within a transaction")) } else { Ok(()) }
+        if is_inside { Err(stranded("the source's binlog ends within a transaction")) } else { Ok(()) }
     }
 
     async fn take_rows(&mut self, event: Event) -> MoveResult {
@@ -295,8 +295,9 @@ impl Applier {
         self.save().await?;
         if session.is_mariadb() && statement.is_volatile() {
             // The mark stays. Each node would compute other values than the source has.
-            let why =
-                MoveInError::failed("the log lacks the values of a new column, so the copy begins anew");
+            let why = MoveInError::failed(
+                "the binlog lacks the values of a new column, so the initial copy begins again",
+            );
             log(&why);
             return Err(why);
         }

@@ -65,7 +65,9 @@ impl Binlog {
         {
             // The same server would reach this position again, with other rows.
             work.remember(&mut target, |memo| memo.is_stranded |= server == applied.server).await?;
-            return Err(stranded("the source is another server now, or no longer has the log of the copy"));
+            return Err(stranded(
+                "the source is another server now, or no longer has the binlog that the cluster needs",
+            ));
         }
         let tables =
             format!("select 1 from information_schema.tables where {} limit 1", of_users("table_schema"));
@@ -238,7 +240,7 @@ impl Way for Binlog {
             let (_, applied) = open_target(work).await?;
             return applied
                 .map(|_| Position::default())
-                .ok_or_else(|| MoveInError::failed("the first copy is not complete"));
+                .ok_or_else(|| MoveInError::failed("the initial copy is not complete"));
         }
         let refusal = |obstacle: Option<String>| obstacle.map_or(Ok(()), |why| Err(MoveInError::failed(why)));
         refusal(self.catch_up(work).await?)?;
@@ -250,7 +252,7 @@ impl Way for Binlog {
         let (compared, counters, ()) =
             tokio::join!(comparison.finish(work), counters, sleep(TRANSACTION_LIST_AGE));
         refusal(self.catch_up(work).await?)?;
-        refusal(self.changes.data.then(|| "the source has committed during the promotion".to_owned()))?;
+        refusal(self.changes.data.then(|| "the source has committed during the cutover".to_owned()))?;
         self.sessions = None;
         compared?;
         counters::raise(&mut work.target()?.open(None).await?, &counters?).await?;

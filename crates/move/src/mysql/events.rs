@@ -75,14 +75,14 @@ pub(super) struct LogFile {
 }
 
 fn malformed() -> MoveInError {
-    MoveInError::failed("the source's log has a damaged event")
+    MoveInError::failed("the source's binlog has a damaged event")
 }
 
 async fn next_event(stream: &mut BinlogStream) -> MoveResult<Option<Event>> {
     let next = timeout(EVENT_TIMEOUT, stream.next())
         .await
-        .map_err(|_| MoveInError::failed("the source sends no log"))?;
-    next.transpose().map_err(|error| MoveInError::from(error).at("the source's log"))
+        .map_err(|_| MoveInError::failed("the source sends no binlog"))?;
+    next.transpose().map_err(|error| MoveInError::from(error).at("the source's binlog"))
 }
 
 impl LogFile {

@@ -102,7 +102,7 @@ impl Fence {
         if replicates(source).await? {
             return Ok(Some(
                 "it is a replica. End the writes of its primary, and let it catch up. If it no longer is \
-                 one, run `reset replica all` there, and on MariaDB grant slave monitor to the move's user"
+                 one, run `reset replica all` there, and on MariaDB grant slave monitor to the migration user"
                     .to_owned(),
             ));
         }

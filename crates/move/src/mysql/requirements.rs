@@ -55,7 +55,9 @@ async fn missing_rights(source: &mut Session) -> MoveResult<Vec<String>> {
         !names("GRANT ", right, |place| place.starts_with("*.* ")) || names("REVOKE ", right, is_of_users)
     });
     Ok(missing
-        .map(|right| format!("the move's user needs the right {right}\ngrant {right} on *.* to {user};"))
+        .map(|right| {
+            format!("the migration user needs the privilege {right}\ngrant {right} on *.* to {user};")
+        })
         .collect())
 }
 
@@ -94,7 +96,7 @@ pub(super) async fn obstacles(source: &mut Session) -> MoveResult<Vec<String>> {
         return Ok(all);
     }
     if log_end(source).await?.1 {
-        all.push("its binary log leaves databases out: remove binlog_do_db and binlog_ignore_db".to_owned());
+        all.push("its binlog leaves databases out: remove binlog_do_db and binlog_ignore_db".to_owned());
     }
     let logs_all =
         "show global variables where variable_name rlike '^log_(slave|replica)_updates' and value = 'ON'";
@@ -113,7 +115,7 @@ pub(super) async fn obstacles(source: &mut Session) -> MoveResult<Vec<String>> {
 
 fn log_obstacle(setting: &str, value: &str) -> Option<&'static str> {
     Some(match (setting, value) {
-        ("log_bin", "OFF") => "it writes no binary log: set log_bin, and restart it",
+        ("log_bin", "OFF") => "it writes no binlog: set log_bin, and restart it",
         ("binlog_format", _) if value != "ROW" => {
             "binlog_format is not ROW: set it, also in my.cnf, and let the clients connect again\n\
              set global binlog_format = 'ROW';"
@@ -122,7 +124,7 @@ fn log_obstacle(setting: &str, value: &str) -> Option<&'static str> {
             "binlog_alter_two_phase is on\nset global binlog_alter_two_phase = off;"
         }
         ("binlog_storage_engine", _) if !value.is_empty() => {
-            "its binary log is in InnoDB, and has no positions: remove binlog_storage_engine, and restart it"
+            "its binlog is in InnoDB, and has no positions: remove binlog_storage_engine, and restart it"
         }
         _ => return None,
     })
@@ -134,7 +136,7 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
     let mut plan = MovePlan {
         engine,
         source: SiteSource::Binlog,
-        way: "its binary log".to_owned(),
+        way: "binlog replication".to_owned(),
         settings: BTreeMap::new(),
         obstacles: Vec::new(),
     };
@@ -178,10 +180,10 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
     plan.settings.extend(further.iter().map(|row| (row.text(0), row.text(1))));
     // Only these providers have the table, or the user.
     for retention in [
-        "select 'RDS removes its binary log at once\\ncall mysql.rds_set_configuration(''binlog retention \
-         hours'', 168);' from mysql.rds_configuration where name = 'binlog retention hours' and \
-         value is null",
-        "select distinct 'Azure removes its binary log at once: set the server parameter \
+        "select 'RDS removes its binlog at once\\ncall mysql.rds_set_configuration(''binlog retention \
+         hours'', 168);' from mysql.rds_configuration where name = 'binlog retention hours' and value is \
+         null",
+        "select distinct 'Azure removes its binlog at once: set the server parameter \
          binlog_expire_logs_seconds to 604800' from mysql.user where user = 'azure_superuser' and \
          @@binlog_expire_logs_seconds = 0",
     ] {
@@ -193,11 +195,9 @@ pub(crate) async fn plan(server: &Server, dialect: Dialect, orders: &MoveOrders)
         events(&mut source).await?;
         accounts::read(&mut source).await
     };
-    plan.obstacles.extend(
-        answer(tried.await)?.err().map(|why| {
-            format!("{why}: mend the object, or give this right\ngrant execute on *.* to {user};")
-        }),
-    );
+    plan.obstacles.extend(answer(tried.await)?.err().map(|why| {
+        format!("{why}: fix the object, or grant this privilege\ngrant execute on *.* to {user};")
+    }));
     Ok(plan)
 }
 

@@ -69,7 +69,7 @@ pub(super) async fn begin(
         loop {
             sleep(ATTEMPT_INTERVAL).await;
             let Ok([first, before, after, last]) = <[Row; 4]>::try_from(reader.rows(&attempt).await?) else {
-                return Err(MoveInError::failed("the source does not say where its log ends"));
+                return Err(MoveInError::failed("the source does not say where its binlog ends"));
             };
             let (first, last) = (BinlogPosition::of(&first)?, BinlogPosition::of(&last)?);
             let Some((before, after)) = prepared(&before.text(2)).zip(prepared(&after.text(2))) else {
@@ -91,7 +91,9 @@ pub(super) async fn begin(
         }
     };
     timeout(ATTEMPTS_TIME, attempts).await.unwrap_or_else(|_| {
-        Err(MoveInError::failed("the source's writers have left no moment for the snapshot"))
+        Err(MoveInError::failed(
+            "the snapshot needs a moment without commits on the source, and there was none",
+        ))
     })
 }
 

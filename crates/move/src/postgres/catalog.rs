@@ -40,10 +40,10 @@ const REORDERED: &str = "select distinct format('%I.%s has its inherited columns
 
 /// Each version may have other stemmers and other stop words.
 const SEARCHED: &str = "select format('%I.%s.%I has lexemes of the old version, which a search may miss \
-    here: compute them anew after the promotion', current_database(), attrelid::regclass, attname) from \
+    here: recompute them after the cutover', current_database(), attrelid::regclass, attname) from \
     pg_attribute a join pg_class c on c.oid = attrelid join pg_type t on t.oid = atttypid where c.oid in \
-    (table rel) and relkind in ('r', 'p') and not relispartition and a.attgenerated = '' and \
-    array[t.oid, typelem, typbasetype] && '{tsvector,tsquery}'::regtype[]::oid[] order by 1";
+    (table rel) and relkind in ('r', 'p') and not relispartition and a.attgenerated = '' and array[t.oid, \
+    typelem, typbasetype] && '{tsvector,tsquery}'::regtype[]::oid[] order by 1";
 
 const OBJECTS: &str = include_str!("objects.sql");
 
@@ -242,8 +242,8 @@ async fn add_template(work: &Move, name: &str, source: &mut Catalog, copy: &mut 
         source.sections.append(&mut schema(&mut there, name, version).await?.sections);
         source.sections.remove(&(name.to_owned(), "database"));
         let filled = format!(
-            "{OF_USERS} select format('%I.%s has rows, which no move copies from there', current_database(), \
-             oid::regclass) from pg_class where oid in (table rel) and relkind = 'r' and \
+            "{OF_USERS} select format('%I.%s has rows, which a migration does not copy from there', \
+             current_database(), oid::regclass) from pg_class where oid in (table rel) and relkind = 'r' and \
              pg_relation_size(oid) > 0"
         );
         source.obstacles.extend(there.texts(filled).await?);
@@ -313,7 +313,7 @@ pub(crate) async fn catalogs(work: &Move) -> MoveResult<Option<(Catalog, Catalog
     }
     let mut notes = roles::notes(&mut there).await?;
     let read_only = format!(
-        "select format('%I was read-only when the move began, and stays so', datname) {}",
+        "select format('%I was read-only when the migration began, and stays so', datname) {}",
         super::fence::read_only(&moved)
     );
     notes.extend(here.texts(read_only).await?);

@@ -29,11 +29,10 @@ const OF_SERVER: &str = "select 'wal_level is not logical: set it, and restart t
     'alter system set wal_level = logical;' where current_setting('wal_level') <> 'logical' and \
     (current_setting('wal_level') <> 'replica' or current_setting('server_version_num')::int < 190000);
     select 'it is a standby: follow its primary' where pg_is_in_recovery();
-    select format('%I lacks the right REPLICATION', session_user), format(case when \
-    to_regrole('rds_replication') is null then 'alter role %I replication;' else \
-    'grant rds_replication to %I;' end, session_user) where not exists (select from pg_roles \
-    where rolname = session_user and (rolsuper or rolreplication) or rolname = 'rds_replication' and \
-    pg_has_role(oid, 'usage'))";
+    select format('%I lacks the privilege REPLICATION', session_user), format(case when \
+    to_regrole('rds_replication') is null then 'alter role %I replication;' else 'grant rds_replication to \
+    %I;' end, session_user) where not exists (select from pg_roles where rolname = session_user and \
+    (rolsuper or rolreplication) or rolname = 'rds_replication' and pg_has_role(oid, 'usage'))";
 
 /// What version 19 has removed.
 const BEFORE_19: &str = "select 'PostgreSQL 19 has no standard_conforming_strings = off: make sure that no \
@@ -47,41 +46,35 @@ const BEFORE_19: &str = "select 'PostgreSQL 19 has no standard_conforming_string
     pg_roles union select datname from pg_database) x (n) where n ~ '[\\r\\n]'";
 
 const OF_DATABASE: &str = ", incomparable as (select attrelid from pg_attribute join pg_type t on t.oid = \
-    atttypid where typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$'), \
-    found (id, why, fix) as (select oid, case identity \
-    when 'default' then 'has a primary key, but does not use it as its replica identity' \
-    when 'full' then 'has no primary key, or a deferrable one: add a key, or use whole rows' \
-    else 'has a generated column in its replica identity: give it a primary key of plain columns, and use \
-    replica identity default' end, 'alter table ' || oid::regclass || ' replica identity ' || identity \
+    atttypid where typname ~ '^_?(json|jsonpath|xml|point|line|lseg|box|path|polygon|circle)$'), found (id, \
+    why, fix) as (select oid, case identity when 'default' then 'has a primary key, but does not use it as \
+    its replica identity' when 'full' then 'has no primary key, or a deferrable one: add a key, or use whole \
+    rows' else 'has a generated column in its replica identity: give it a primary key of plain columns, and \
+    use replica identity default' end, 'alter table ' || oid::regclass || ' replica identity ' || identity \
     from unfit where identity is distinct from 'full' or oid not in (table incomparable) or exists (select \
-    from pg_index where indrelid = oid and (indisprimary or indisreplident)) \
-    union all select c.oid, why, fix from pg_class c, lateral (select * from (values \
-    (0, relkind = 'r' and not pg_has_role(relowner, 'usage') and relowner in (select oid from pg_roles where \
-    rolsuper), 'belongs to a superuser: move as a superuser, or give it another owner', null), \
-    (1, relkind = 'r' and not pg_has_role(relowner, 'usage'), format('belongs to %s', relowner::regrole), \
-    format('grant %s to %I', relowner::regrole, session_user)), \
+    from pg_index where indrelid = oid and (indisprimary or indisreplident)) union all select c.oid, why, \
+    fix from pg_class c, lateral (select * from (values (0, relkind = 'r' and not pg_has_role(relowner, \
+    'usage') and relowner in (select oid from pg_roles where rolsuper), 'belongs to a superuser: migrate as \
+    a superuser, or give it another owner', null), (1, relkind = 'r' and not pg_has_role(relowner, 'usage'), \
+    format('belongs to %s', relowner::regrole), format('grant %s to %I', relowner::regrole, session_user)), \
     (2, not has_schema_privilege(relnamespace, 'usage'), 'is in a schema that can not be read', \
-    format('grant usage on schema %s to %I', relnamespace::regnamespace, session_user)), \
-    (3, not has_table_privilege(c.oid, 'select'), 'can not be read', \
-    format('grant select on %s to %I', c.oid::regclass, session_user)), \
-    (4, relkind = 'r' and relpersistence = 'u', 'is unlogged', \
-    format('alter table %s set logged', c.oid::regclass)), \
-    (5, relkind = 'r' and row_security_active(c.oid), 'hides rows by row security', \
-    format('alter role %I bypassrls', session_user)), \
-    (6, relkind = 'r' and not exists (select from pg_index where indrelid = c.oid and (indisprimary or \
-    indisreplident)) and c.oid in (table incomparable), \
-    'has no primary key, and a column that can not be compared: add a key', null) \
-    ) v (n, applies, why, fix) where applies order by n limit 1) v \
-    where c.oid in (table rel) and relkind in ('r', 'p', 'S')) \
-    select format('%s %s', case when count(*) = 1 then format('%I.%s', current_database(), \
+    format('grant usage on schema %s to %I', relnamespace::regnamespace, session_user)), (3, not \
+    has_table_privilege(c.oid, 'select'), 'can not be read', format('grant select on %s to %I', \
+    c.oid::regclass, session_user)), (4, relkind = 'r' and relpersistence = 'u', 'is unlogged', \
+    format('alter table %s set logged', c.oid::regclass)), (5, relkind = 'r' and row_security_active(c.oid), \
+    'hides rows by row security', format('alter role %I bypassrls', session_user)), (6, relkind = 'r' and \
+    not exists (select from pg_index where indrelid = c.oid and (indisprimary or indisreplident)) and c.oid \
+    in (table incomparable), 'has no primary key, and a column that can not be compared: add a key', null) ) \
+    v (n, applies, why, fix) where applies order by n limit 1) v where c.oid in (table rel) and relkind in \
+    ('r', 'p', 'S')) select format('%s %s', case when count(*) = 1 then format('%I.%s', current_database(), \
     min(id)::regclass) else format('each of %s tables in %I', count(*), current_database()) end, why), \
-    string_agg(distinct fix || ';', E'\\n') from found group by why, case when fix is null then id end \
-    order by 1;
-    select format('%I has large objects, which no subscription copies: use streaming, or an import', \
-    current_database()) from pg_largeobject_metadata limit 1;
-    select format('%I needs the right CREATE on the database %I', session_user, current_database()), \
-    format('grant create on database %I to %I;', current_database(), session_user) \
-    where not has_database_privilege(current_database(), 'create')";
+    string_agg(distinct fix || ';', E'\\n') from found group by why, case when fix is null then id end order \
+    by 1;
+    select format('%I has large objects, which logical replication does not copy: use streaming replication, \
+    or an import', current_database()) from pg_largeobject_metadata limit 1;
+    select format('%I needs the privilege CREATE on the database %I', session_user, current_database()), \
+    format('grant create on database %I to %I;', current_database(), session_user) where not \
+    has_database_privilege(current_database(), 'create')";
 
 async fn with_statements(source: &mut Session, query: &str) -> MoveResult<Vec<String>> {
     let rows = source.rows(query).await?;
@@ -175,7 +168,7 @@ pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool)
         return Ok(MovePlan {
             engine: "postgres",
             source: SiteSource::Streaming,
-            way: "streaming".to_owned(),
+            way: "streaming replication".to_owned(),
             settings,
             obstacles,
         });
@@ -219,7 +212,7 @@ pub(crate) async fn plan(server: &Server, orders: &MoveOrders, is_logical: bool)
     Ok(MovePlan {
         engine: "postgres",
         source: SiteSource::Subscriptions,
-        way: format!("subscriptions, because {why}"),
+        way: format!("logical replication, because {why}"),
         settings,
         obstacles,
     })

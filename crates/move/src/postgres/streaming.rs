@@ -147,7 +147,7 @@ impl Way for Streaming {
             if replayed.replace(end.clone()) == Some(end) {
                 // Other nodes may have been connected at the end.
                 sleep(3 * POLL_INTERVAL).await;
-                break "the log does not end with the source's shutdown";
+                break "the WAL does not end with the source's shutdown checkpoint";
             }
             self.keep_running(work, &node)?;
             sleep(2 * POLL_INTERVAL).await;
@@ -273,7 +273,7 @@ impl Streaming {
         if row.is_true(2) || log.len() > MAX_LOG_BYTES {
             drop(fs::File::options().write(true).truncate(true).open(&node.log));
         } else if has_diverged(&log) || is_log_missing(&log) {
-            return Err(stranded("the source no longer has the log of this copy"));
+            return Err(stranded("the source no longer has the WAL that this node needs"));
         } else if let Some(error) = log
             .lines()
             .rfind(|line| line.contains("FATAL") || line.contains("PANIC"))

@@ -46,7 +46,7 @@ impl Witness {
         if self.end > checkpoint || self.has_run_unseen {
             return Some("the source has run after the last shutdown that the nodes have");
         }
-        (now_ms.abs_diff(self.seen_ms) > MAX_UNSEEN_MS).then_some("the source was out of sight for too long")
+        (now_ms.abs_diff(self.seen_ms) > MAX_UNSEEN_MS).then_some("the source was unreachable for too long")
     }
 }
 

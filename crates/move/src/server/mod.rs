@@ -308,7 +308,7 @@ impl Server {
                 sleep(YIELD_INTERVAL).await;
             }
             Err(MoveInError::failed(
-                "a client of the source needs the table for itself, so the move gives way",
+                "a client of the source needs an exclusive lock on the table, so the migration yields",
             ))
         };
         let outcome = tokio::select! { outcome = reading => outcome, outcome = watch => outcome };

@@ -285,7 +285,7 @@ fn nodes_with_different_stores_are_not_healthy() -> Result<()> {
             Ok(cluster.trine(&["switchover", "--to", &node])?.status.success())
         })?;
         wait_until("the standbys to report the primary", SOON, || {
-            Ok(cluster.trine_ok(&["status", "--json"])?.contains("ships no log to the store"))
+            Ok(cluster.trine_ok(&["status", "--json"])?.contains("archives no transaction log to the store"))
         })?;
         ensure!(!cluster.status()?.is_healthy());
         fs::write(cluster.config(&node), settings)?;

@@ -218,7 +218,7 @@ fn a_standby_that_is_too_far_behind_uses_the_store_unless_it_is_in_doubt() -> Re
             Ok(sql.value(&format!("checkpoint; {is_lost}"))? != "f")
         })?;
         cluster.start_node(&node)?;
-        wait_event(cluster, &[&format!("{node} has got the log"), "from the store"], SOON)?;
+        wait_event(cluster, &[&format!("{node} has fetched the transaction log"), "from the store"], SOON)?;
         checks::not_rebuilt(cluster)?;
 
         let clones = |events: String| {

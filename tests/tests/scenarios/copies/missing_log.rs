@@ -17,7 +17,11 @@ const SOON: Duration = Duration::from_secs(90);
 on_both!(an_absent_standby_is_killed_while_it_applies_the_log);
 
 fn has_caught_up(cluster: &Cluster, node: &str) -> Result<()> {
-    wait_event(cluster, &[&format!("{node} has got the log that the primary no longer has")], SOON)?;
+    wait_event(
+        cluster,
+        &[&format!("{node} has fetched the transaction log that the primary no longer has")],
+        SOON,
+    )?;
     checks::not_rebuilt(cluster)
 }
 

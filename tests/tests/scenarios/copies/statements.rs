@@ -245,7 +245,7 @@ fn an_error_of_the_appliers_is_named_and_backed_up(database: TestDatabase) {
         let first_backup = store_status(cluster)?["last_backup_ms"].as_u64();
         // The answer may wait for a new copy.
         let _ = session.rows("insert into app.unlogged values (1)");
-        wait_event(cluster, &["can't apply the primary's log", "unlogged"], SOON)?;
+        wait_event(cluster, &["can't apply the primary's transaction log", "unlogged"], SOON)?;
         wait_until("a new base backup", SOON, || {
             Ok(store_status(cluster)?["last_backup_ms"].as_u64() > first_backup)
         })?;
@@ -286,7 +286,11 @@ fn standbys_that_are_stuck_give_up_their_log(database: TestDatabase) {
         }
         locks.iter().try_for_each(|local| local.rows("unlock tables").map(drop))?;
         for standby in status.standbys() {
-            wait_event(cluster, &[&format!("{standby}: it can't apply the primary's log")], SOON)?;
+            wait_event(
+                cluster,
+                &[&format!("{standby}: it can't apply the primary's transaction log")],
+                SOON,
+            )?;
         }
         cluster.kill_node(&lost)?;
         cluster.kill_node(&status.standbys()[0])?;

@@ -46,8 +46,7 @@ fn wait_trimmed(cluster: &Cluster, nodes: &[&str]) -> Result<()> {
 }
 
 fn wait_held(cluster: &Cluster, holder: &str) -> Result<()> {
-    let names =
-        |alarm: &&String| alarm.contains("binary logs") && alarm.contains(&format!("kept for {holder}."));
+    let names = |alarm: &&String| alarm.contains("binlogs") && alarm.contains(&format!("kept for {holder}."));
     wait_until("the holder's name", SOON, || {
         // The copy for a base backup may free its space at any time.
         leave_free(cluster, 270)?;
@@ -81,7 +80,7 @@ fn postgres_gives_up_the_log_of_a_lost_node_before_the_disk_is_full() {
             sql.rows("select pg_logical_emit_message(true, 'test', '')")?;
             sql.rows("select pg_switch_wal(); checkpoint; select pg_sleep(0.1)")?;
         }
-        wait_event(cluster, &["has given up the log", &lost], SOON)?;
+        wait_event(cluster, &["has given up the WAL", &lost], SOON)?;
         cluster.start_node(&lost)?;
         ensure!(cluster.wait_healthy()?.epoch == before.epoch, "the primary has moved");
         Ok(())
@@ -125,7 +124,11 @@ fn the_store_keeps_its_log_and_a_lost_node_does_not(database: TestDatabase) {
         leave_free(cluster, DISK_MIB)?;
         cluster.start_node("n3")?;
         cluster.wait_healthy()?;
-        wait_event(cluster, &["n3 has got the log that the primary no longer has from the store"], SOON)?;
+        wait_event(
+            cluster,
+            &["n3 has fetched the transaction log that the primary no longer has from the store"],
+            SOON,
+        )?;
         checks::not_rebuilt(cluster)?;
         let events = format!("{:?}", cluster.events()?);
         ensure!(!events.contains("has a gap"), "{events}");

@@ -129,7 +129,7 @@ fn old_primary_with_writes_of_its_own_is_rewound() {
         let before = untouched()?;
         s.cluster.start_node("n1")?;
         s.cluster.wait_healthy()?;
-        let event = wait_event(&s.cluster, &["n1 was rewound to the log of"], SOON)?;
+        let event = wait_event(&s.cluster, &["n1 was rewound to the transaction log of"], SOON)?;
         let copied: u64 = event["evidence"]["copied bytes"].as_str().context("no bytes")?.parse()?;
         let whole =
             "select (select sum(pg_database_size(oid)) from pg_database) + sum(size) from pg_ls_waldir()";

@@ -187,7 +187,7 @@ fn streams(cluster: &Cluster, admin: &str, shut_down: impl FnOnce() -> Result<()
     let shop = postgres_url("shop:well-known", "app");
     let writer = ledger(cluster, &shop)?;
     value(cluster, &shop, "grant select on ledger to public")?;
-    ensure!(cluster.follow(&Options::network(), &[admin])?.contains("by streaming"));
+    ensure!(cluster.follow(&Options::network(), &[admin])?.contains("by streaming replication"));
     follows(cluster, &writer)?;
     shut_down()?;
     promotes(cluster, &writer)?;
@@ -347,7 +347,7 @@ fn a_postgresql_moves_into_a_newer_one_without_a_superuser() -> Result<()> {
         value(cluster, &shop, "alter table items add primary key (id)")?;
         ensure!(refusal.contains("mover may not read its pg_hba.conf"), "{refusal}");
         value(cluster, &admin, SHOW_RULES)?;
-        ensure!(cluster.follow(&options, &[&source])?.contains("by subscriptions"));
+        ensure!(cluster.follow(&options, &[&source])?.contains("by logical replication"));
         follows(cluster, &writer)?;
         value(cluster, &admin, "alter role mover set timezone = 'Asia/Tokyo'")?;
         says(cluster, &["verify"], 1, "hides the setting timezone")?;

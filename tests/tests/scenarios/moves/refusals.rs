@@ -86,7 +86,7 @@ fn a_mariadb_that_returns_empty_leaves_the_cluster_its_copy() -> Result<()> {
         let root = plain_mysql(cluster, folder, TestDatabase::Mariadb, &[])?;
         let url = mysql_source(cluster);
         for (change, words) in [
-            ("revoke trigger on *.* from mover", "needs the right TRIGGER"),
+            ("revoke trigger on *.* from mover", "needs the privilege TRIGGER"),
             ("grant trigger on *.* to mover; set global gtid_slave_pos = '1-1-1'", "it is a replica"),
         ] {
             root.rows(change)?;
@@ -154,7 +154,7 @@ fn gives_way(database: TestDatabase) -> Result<()> {
         root.rows("alter table small add later int")?;
         ensure!(root.rows(reader)?.pop() == Some(id), "a copied table has ended the copy");
         root.rows("alter table big add later int")?;
-        says(cluster, &["status", "--json"], 0, "app.big: a client of the source needs the table")?;
+        says(cluster, &["status", "--json"], 0, "app.big: a client of the source needs an exclusive lock")?;
         new.rows("unlock tables")?;
         says(cluster, &["verify"], 0, "equal to the source")
     })

@@ -222,7 +222,7 @@ fn adopts(database: TestDatabase) -> Result<()> {
         (open, "locked"),
         ("'root'@'localhost'", "operating system"),
         ("'app'@'localhost'", "password"),
-        ("binary logs", "kept"),
+        ("binlogs", "kept"),
     ] {
         ensure!(
             said.lines().any(|l| l.contains(who) && l.contains(what)),

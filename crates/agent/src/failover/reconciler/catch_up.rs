@@ -18,11 +18,11 @@ use crate::shared::Work;
 /// Why a survivor can't take the store's log.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum CatchUpError {
-    #[error("somebody has reset the log of its copy, so the copy may have more than the store")]
+    #[error("somebody has reset its transaction log, so it may have more data than the store")]
     LogReset,
     #[error("its copy does not say which cluster it belongs to")]
     NoIdentity,
-    #[error("the log that can be restored ends before its own log")]
+    #[error("the restorable transaction log ends before its own")]
     NotFurther,
     #[error(transparent)]
     Disk(#[from] std::sync::Arc<crate::disks::DiskProblem>),

@@ -63,7 +63,7 @@ pub(super) async fn follow(
             engine,
             site,
             store,
-            feed.ok_or_else(|| unusable("its copy has log that the leading site lacks"))?,
+            feed.ok_or_else(|| unusable("it has transactions that the leading site lacks"))?,
         )
         .await
     };
@@ -167,7 +167,8 @@ async fn feed_on(
         (feed, gaps) =
             store_threads(node)?.run(poll).await.map_err(FetchError::from)?.map_err(FetchError::from)?;
         if gaps.iter().any(|gap| gap.end > feed.replayed_from) {
-            let why = "a replay of the store's log does not give what the leading site has".to_owned();
+            let why = "replaying the archived transaction log does not reproduce the leading site's data"
+                .to_owned();
             return Err(stuck(node, store, feed.replayed_from, why).await);
         }
         let interval = node.config().store.as_ref().map_or(LISTING_INTERVAL, |store| store.interval);
@@ -191,7 +192,7 @@ async fn feed_on(
                 Err(EngineError::Store(error)) if error.is_damage() => {
                     return Err(stuck(node, store, from, error_chain(&error)).await);
                 }
-                appended => appended.map_err(engine_error("can't apply the store's log"))?,
+                appended => appended.map_err(engine_error("can't apply the archived transaction log"))?,
             };
             feed.at = Position { epoch: feed.tail.history().epoch_before(offset), offset };
             if matches!(feed.tail.read(to), TailRead::Log(_)) {
@@ -199,7 +200,7 @@ async fn feed_on(
             }
         }
         TailRead::Gap(_) => {
-            let why = "the store lacks the log that its copy needs next";
+            let why = "the store lacks the transaction log that its copy needs next";
             return Err(stuck(node, store, from, why.to_owned()).await);
         }
         TailRead::End => {}

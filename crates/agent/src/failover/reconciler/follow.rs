@@ -138,7 +138,10 @@ pub(super) async fn follow(
             if try_store_log(node, engine, &history).await {
                 return Ok(Outcome::RetrySoon);
             }
-            require_rebuild(node, &format!("the primary no longer has the log that it needs: {why}"));
+            require_rebuild(
+                node,
+                &format!("the primary no longer has the transaction log that it needs: {why}"),
+            );
             Ok(Outcome::Reached(None))
         }
         FollowOutcome::Diverged(why) => {
@@ -270,7 +273,7 @@ async fn rewind(
     }
     match rejoined {
         Ok(()) => {
-            let text = format!("{} was rewound to the log of {}", node.me(), upstream.node);
+            let text = format!("{} was rewound to the transaction log of {}", node.me(), upstream.node);
             let copied = ("copied bytes".to_owned(), node.progress.borrow().done.to_string());
             node.spawn_record_event(EventKind::Recovery, text, Evidence::from([copied]));
             node.metrics.rejoins.with(["rewind"]).increment();

@@ -75,13 +75,13 @@ enum ReconcileError {
     /// A costly step has failed. The pause before the next try grows.
     #[error("{what}")]
     CostlyStep { costly: CostlyStep, what: &'static str, source: EngineError },
-    #[error("can't ask {node} for the history of its log")]
+    #[error("can't ask {node} for the history of its transaction log")]
     History { node: NodeName, source: CallError },
     #[error("can't write the promise to disk")]
     Promise(#[from] trine_platform::DiskError),
     #[error(transparent)]
     Disk(#[from] Arc<crate::disks::DiskProblem>),
-    #[error("can't read the log in the store")]
+    #[error("can't read the transaction log in the store")]
     Store(#[from] store::FetchError),
     #[error("{0}, and there is no later base backup: run `trine backup` on the leading site")]
     NoLaterBackup(String),

@@ -198,7 +198,10 @@ async fn copy(
     let backup = if is_requested { None } else { try_store_copy(node, engine, primary, history).await };
     let mut text = if let Some(backup) = backup {
         node.proof.note_new_copy(Proof::Unproved, Some(node.me().clone()), node.clock.wall_ms());
-        format!("{} has a fresh copy from the store: the base backup {backup} and the log", node.me())
+        format!(
+            "{} has a fresh copy from the store: the base backup {backup} and the transaction log",
+            node.me()
+        )
     } else {
         node.progress.send_replace(trine_engine_core::Progress::default());
         node.update_reconciler(|r| r.work = Some(Work::Copying));

@@ -228,7 +228,10 @@ async fn check_copy(
         node.site.has_foreign_copy.send_replace(true);
     }
 
-    require_rebuild(node, "its copy is no part of this site's log, and will be kept as before-follow-NUMBER");
+    require_rebuild(
+        node,
+        "its data has diverged from this site's transaction log, and will be kept as before-follow-NUMBER",
+    );
     let Goal::Follow { epoch, primary, repair: repair @ Some(Repair::Rebuild) } = goal else {
         return Ok(Outcome::RetrySoon);
     };
@@ -264,11 +267,13 @@ async fn examine_end(node: &Failover, site: &Site) {
     let why = match source.has_changes_after(end.offset).await {
         Ok(false) => None,
         Ok(true) => Some(
-            "the log ends with changes that no other site can replay, such as those of another \
+            "the transaction log ends with changes that no other site can replay, such as those of another \
              gtid_domain_id: demote again after the next base backup"
                 .to_owned(),
         ),
-        Err(error) => Some(format!("{} can't read the end of its log: {}", node.me(), error.chain())),
+        Err(error) => {
+            Some(format!("{} can't read the end of its transaction log: {}", node.me(), error.chain()))
+        }
     };
     node.update_site_report(|report| match why {
         None => report.reached = Some((site.term, end)),

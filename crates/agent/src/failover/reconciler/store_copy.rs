@@ -54,13 +54,13 @@ pub(super) const MAX_REASON_LENGTH: usize = 600;
 enum StoreCopyError {
     #[error("the store has no sound base backup of another node that leads to the present")]
     NoBackup,
-    #[error("the log since the base backup is larger than the data")]
+    #[error("the transaction log since the base backup is larger than the data")]
     LongLog,
-    #[error("the store lacks the primary's newest log, or this node can't use the store")]
+    #[error("the store lacks the primary's newest transaction log, or this node can't use the store")]
     Behind,
     #[error("the store is too slow")]
     Slow,
-    #[error("the replay of the log takes too long")]
+    #[error("replaying the transaction log takes too long")]
     SlowReplay,
     #[error("commits wait for a standby")]
     CommitsWait,
@@ -124,16 +124,21 @@ pub(super) async fn try_store_log(
     };
     let Ok(store) = store else { return false };
     node.update_reconciler(|r| {
-        (r.sealed, r.work) = (None, Some(Work::Other("fetching its missing log from the store")))
+        (r.sealed, r.work) = (None, Some(Work::Other("fetching its missing transaction log from the store")))
     });
     let text = match engine.fetch_log(store, history, &node.progress).await {
         Ok(false) => return false,
         Ok(true) => {
-            let text = format!("{} has got the log that the primary no longer has from the store", node.me());
+            let text = format!(
+                "{} has fetched the transaction log that the primary no longer has from the store",
+                node.me()
+            );
             node.spawn_record_event(EventKind::Recovery, text, Evidence::new());
             return true;
         }
-        Err(error) => format!("{} can't get its missing log from the store: {}", node.me(), error.chain()),
+        Err(error) => {
+            format!("{} can't get its missing transaction log from the store: {}", node.me(), error.chain())
+        }
     };
     node.spawn_record_event(EventKind::Notification, shorten(&text, MAX_REASON_LENGTH), Evidence::new());
     false

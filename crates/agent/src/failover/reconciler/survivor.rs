@@ -114,7 +114,7 @@ async fn take_store_log(node: &Failover, engine: &dyn Replication) {
     };
     let done = work.await.map_err(|error| strip_os_error_codes(&error_chain(&error)));
     if let Err(why) = &done {
-        tracing::warn!(error = why, "can't take the log of the store");
+        tracing::warn!(error = why, "can't fetch the transaction log from the store");
     }
     node.inspect().await;
     node.update_reconciler(|r| {

@@ -98,7 +98,7 @@ pub(crate) fn sizing_finding(config: &Config) -> Option<Finding> {
     Finding::note(
         "the database has small defaults, whatever its machine has",
         missed.map(|fitted| format!("{} would be {}", fitted.key, fitted.value)).collect(),
-        "Memory stays unused, few clients are admitted, and an absent node soon needs a new copy.",
+        "Memory stays unused, few clients are admitted, and an absent node soon needs a rebuild.",
         "run `trine set engine.machine_percent=100`, or set it to 0 to keep the values.",
     )
 }

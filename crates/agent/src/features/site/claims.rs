@@ -141,8 +141,8 @@ async fn release(node: &Arc<Core>, effects: &dyn Effects, site: &Site, chain: &C
     let shipped = store::ship_last_log(node, &chain.store, position).await;
     shipped.map_err(|why| format!("{why}. `trine promote` calls the demotion off"))?;
     if !is_whole(&chain.store, stored, position).await.map_err(|error| failed(&error))? {
-        let why =
-            "no other site could replay the store's newest log: demote again after the next base backup";
+        let why = "no other site could replay the store's newest transaction log: demote again after the \
+                   next base backup";
         node.update_site_report(|report| {
             (report.refused, report.obstacle) = (Some(site.term), Some(why.to_owned()))
         });
@@ -189,7 +189,7 @@ async fn find_departure(node: &Core, site: &Site, store: &Store) -> Option<Strin
         .iter()
         .rfind(|other| other.created_ms > own.created_ms && id_of(&other.series) == id_of(&claim.holder))?;
     Some(format!(
-        "{} writes to {}/ now, so this site gets no new log: create it anew with `trine init --follow`",
+        "{} writes to {}/ now, so this site receives no more changes: recreate it with `trine init --follow`",
         claim.cluster, new.series
     ))
 }

@@ -39,7 +39,7 @@ pub(super) async fn order(
     let is_copy = request.action == SiteAction::CopyAgain;
     let effect = match site {
         None => "the alarm about the old server's writes ends",
-        Some(_) if is_copy => "the cluster gives its copy up, and copies the source again",
+        Some(_) if is_copy => "the cluster discards its data, and repeats the initial copy",
         Some(_) => "the cluster compares itself with the source again",
     };
     let entry = site.map_or((LateWrites::KEY.to_owned(), None), |mut site| {

@@ -67,7 +67,7 @@ pub(crate) fn site_change(state: &ClusterState, site: Option<&Site>) -> Change {
         None if state.site().is_some_and(|old| old.is_only_replaced()) => {
             "the replacement is undone".to_owned()
         }
-        None => "the move is over".to_owned(),
+        None => "the migration is over".to_owned(),
     };
     record_change(state, summary, site.map_or((Site::KEY.to_owned(), None), Record::entry))
 }

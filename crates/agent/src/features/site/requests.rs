@@ -52,7 +52,7 @@ fn lacking_copies(node: &Core, state: &ClusterState, site: &Site) -> Option<Stri
     let needed = site.copies_needed(state);
     (ready < needed).then(|| match site.source.is_physical() {
         true => format!("a promotion needs {needed} nodes with a complete copy, and there are {ready}"),
-        false => "the first copy is not complete".to_owned(),
+        false => "the initial copy is not complete".to_owned(),
     })
 }
 
@@ -144,7 +144,7 @@ pub(crate) async fn change(
         }
         (Cancel, Following | Promoting) if !has_sites => (
             Some(site.in_stage(Cancelled)),
-            "the nodes remove what the move has made on the source".to_owned(),
+            "the nodes remove what the migration has created on the source".to_owned(),
         ),
         (Cancel, Leading) if !has_sites => (None, "the nodes no longer clean up on the source".to_owned()),
         (Compare | CopyAgain, Following) if !has_sites => {
@@ -256,7 +256,7 @@ async fn check_demotion(
         });
     }
     Err(ApiError::not_safe(
-        "the store lacks the newest log, so writes would stop for long: see `trine status`",
+        "the store lacks the newest transaction log, so writes would stop for long: see `trine status`",
     ))
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn supervise(node: &Arc<Core>, effects: &dyn Effects) {
         if let Err(error) = ended {
             node.update_site_report(|report| {
                 *report = SiteReport::default();
-                report.problem = Some(format!("the work on the move has ended: {error}. See log/move.log"));
+                report.problem = Some(format!("the migration worker has exited: {error}. See log/move.log"));
             });
             sleep(RESTART_PAUSE).await;
         }

@@ -24,7 +24,7 @@ const PAUSE_PER_PACK: Duration = Duration::from_millis(1);
 const CONFIRM_PAUSE: Duration = Duration::from_secs(1);
 /// The pause after the store has failed.
 const RETRY_PAUSE: Duration = Duration::from_secs(15);
-const REPLAY_GAP: &str = "a standby could not repeat a statement in the log, or got another result";
+const REPLAY_GAP: &str = "a standby could not replay a statement in the binlog, or got another result";
 /// The maximum length of an alarm's text, in bytes.
 const MAX_TEXT_BYTES: usize = 500;
 

@@ -35,7 +35,7 @@ pub(super) enum BackupError {
     Engine(#[from] EngineError),
     #[error("{0}")]
     NoStore(String),
-    #[error("the store lacks a part of the log that the backup needs")]
+    #[error("the store lacks a part of the transaction log that the backup needs")]
     NoLog,
     #[error("the cluster has no primary that answers")]
     NoPrimary,

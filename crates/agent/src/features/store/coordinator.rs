@@ -132,7 +132,7 @@ fn first_order(node: &Core, history: LogHistory, shipper: NodeName) -> ShipOrder
 
 /// In a demotion or a replacement, on a node that is sealed at `end`: gives the store the rest of the log.
 pub(crate) async fn ship_last_log(node: &Arc<Core>, store: &Store, end: Position) -> Result<(), String> {
-    let failed = |why: String| format!("can't ship the last log: {why}");
+    let failed = |why: String| format!("can't archive the end of the transaction log: {why}");
     let parts = node.config().store.clone().zip(node.store.source.clone());
     let (started_with, source) = parts.ok_or_else(|| failed(NO_STORE.to_owned()))?;
     let history = LogTail::open(store).await.map_err(|e| failed(error_chain(&e)))?.history().clone();
@@ -178,7 +178,10 @@ async fn sample(cx: &Context, epoch: Epoch) {
         let end = cx.source.log_end().await;
         match &end {
             Err(error) if !is_failure_logged && node.serving.waits_for_store() => {
-                tracing::warn!(error = error.chain(), "can't read the end of the log, so clients wait");
+                tracing::warn!(
+                    error = error.chain(),
+                    "can't read the end of the transaction log, so clients wait"
+                );
                 is_failure_logged = true;
             }
             Err(_) => {}
@@ -403,7 +406,7 @@ async fn begin_anew(cx: &Context, takeover: &mut Takeover) {
         Err(error) => {
             tracing::warn!(
                 error = error.chain(),
-                "can't make the checkpoint that the store's log begins with"
+                "can't make the checkpoint with which the archived transaction log begins"
             );
             return;
         }
@@ -416,12 +419,12 @@ async fn begin_anew(cx: &Context, takeover: &mut Takeover) {
     takeover.succeeded(node.clock.now());
     let order = trine_protocol::upgrade_order(&node.state());
     if order.is_some_and(|order| order.stage == trine_api::UpgradeStage::Finishing) {
-        tracing::info!(start, "the log of the new major version begins after a gap");
+        tracing::info!(start, "the transaction log of the new major version begins after a gap");
     } else if let Some(from) = lost_from {
         let place = |offset| node.engine.offset_unit().format(Position { epoch: Epoch::ZERO, offset });
         let text = format!(
-            "the store has a gap from {} to {}, because no node has this log any more: no time in the gap \
-             can be restored, and a new base backup begins",
+            "the store has a gap from {} to {}, because no node has this transaction log any more: no time \
+             in the gap can be restored, and a new base backup begins",
             place(from),
             place(start)
         );
@@ -440,7 +443,10 @@ fn log_problem(cx: &Context, takeover: &Takeover, answers: &Answers) -> Option<S
             shipping.order.stored >= Some(shipping.order.end) && !shipping.is_silent(node.clock.now());
         let reason = takeover.reason().map(|reason| format!(" ({reason})"));
         let reason = reason.or(is_held.then(|| " (too few standbys have it)".to_owned())).unwrap_or_default();
-        return Some(format!("the store lacks more than {} s of the log{reason}", limit.as_secs()));
+        return Some(format!(
+            "the store lacks more than {} s of the transaction log{reason}",
+            limit.as_secs()
+        ));
     }
     let differs = |instance: &String| shipping.order.log.instance.as_ref().is_some_and(|own| own != instance);
     let (other, _) = answers.iter().find(|(_, answer)| match answer {
@@ -460,7 +466,7 @@ fn backup_problem(cx: &Context, order: &ShipOrder, had_backup: Moment) -> Option
     let (clock, every) = (&cx.node.clock, cx.config().backup_every);
     let Some(started_ms) = order.last_backup_ms else {
         let limit = if order.backup_on.is_some() { every } else { MAX_TIME_WITHOUT_BACKUP };
-        let text = "the newest log in the store has no base backup, so it can't be restored";
+        let text = "the newest transaction log in the store has no base backup, so it can't be restored";
         // A new cluster has nothing to lose yet. One that was upgraded has.
         let upgrade = trine_protocol::upgrade_order(&cx.node.state());
         let is_upgraded = upgrade.is_some_and(|order| order.stage == trine_api::UpgradeStage::Finishing);

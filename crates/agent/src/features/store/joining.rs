@@ -19,7 +19,10 @@ pub(super) async fn join_pieces(cx: &Context) {
             && let Ok(open) = state.store_of(&order.log)
             && let Err(error) = open.store.join_small_pieces(&order.history, cx.node.clock.wall_ms()).await
         {
-            tracing::warn!(error = error_chain(&error), "can't join the small pieces of the log");
+            tracing::warn!(
+                error = error_chain(&error),
+                "can't merge the small objects of the archived transaction log"
+            );
         }
         sleep(PAUSES.1).await;
     }

@@ -24,7 +24,7 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) async fn report_replay_error(node: &Arc<Core>, seen: &Inspection) -> Option<String> {
     let epoch = seen.position?.epoch;
     let mut fault = node.engine.replay_fault()?;
-    let text = format!("it can't apply the primary's log: {}", fault.nodes.remove(node.me())?);
+    let text = format!("it can't apply the primary's transaction log: {}", fault.nodes.remove(node.me())?);
     if node.store.reported_gap.borrow().as_ref().is_none_or(|known| known.start != fault.log.start) {
         raise_alarm(node.clone(), AlarmKind::ReplayStuck, text.clone()).await;
         report_replay_gap(node, epoch, fault.log).await;

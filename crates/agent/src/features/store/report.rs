@@ -15,13 +15,13 @@ pub(crate) fn waiting_answers(node: &Core) -> Option<String> {
     let shipping = node.store.shipping.borrow();
     let shipping = shipping.as_ref();
     let cause = if shipping.is_none_or(|shipping| shipping.is_silent(node.clock.now())) {
-        "the database does not tell the end of its log"
+        "the database does not report the end of its transaction log"
     } else if shipping
         .is_some_and(|now| now.order.log.begun_at.is_some() && now.order.last_backup_ms.is_none())
     {
-        "the log in the store has no base backup yet"
+        "the transaction log in the store has no base backup yet"
     } else {
-        "the log is written faster than it reaches the store"
+        "the transaction log is written faster than it reaches the store"
     };
     let text = || format!("clients wait for their answers, because {cause} (see --allow-store-lag)");
     node.serving.waits_for_store().then(text)
@@ -33,7 +33,7 @@ pub(crate) fn store_finding(node: &Core) -> Option<Finding> {
         node.store.problems.borrow().values().map(|p| strip_os_error_codes(p)).collect();
     let why = if let Some(waiting) = waiting_answers(node) {
         places.push(waiting);
-        "The store is the only other copy. More answers would be more commits that only this machine has."
+        "The store is the only other copy of the data. Further commits would exist only on this machine."
     } else {
         "Clients notice nothing. But the newest changes may be lost with the nodes."
     };
@@ -54,12 +54,12 @@ pub(crate) fn expiry_finding(node: &Core) -> Option<Finding> {
         OpenStore { is_conditional: false, .. } => {
             "the storage overwrites objects (store.allow_unconditional)"
         }
-        OpenStore { can_delete: false, .. } => "the agent has no right to delete objects",
+        OpenStore { can_delete: false, .. } => "the agent has no permission to delete objects",
         OpenStore { .. } => return None,
     };
     let what = "old backups do not expire by themselves";
-    let why = "The store grows with each backup, and with the log.";
-    let remedy = "run `trine store gc` regularly on one machine that has the right to delete.";
+    let why = "The store grows with each backup, and with the transaction log.";
+    let remedy = "run `trine store gc` regularly on one machine that has permission to delete.";
     Finding::note(what, vec![cause.to_owned()], why, remedy)
 }
 

@@ -104,7 +104,9 @@ impl<'a> Shipment<'a> {
                     Ok(Some(part)) => under_way.push(writer.begin_part(part)),
                     Ok(None) => break,
                     Err(error) => {
-                        return Ok(Err(ShipOutcome::Unavailable(format!("can't read the log: {error}"))));
+                        return Ok(Err(ShipOutcome::Unavailable(format!(
+                            "can't read the transaction log: {error}"
+                        ))));
                     }
                 }
             }

@@ -116,7 +116,8 @@ fn silent_primary(node: &Core) -> Option<String> {
     // Across a broken link no order arrives either, and the link has its own trouble.
     node.cluster_view.borrow().recent_report(&*node.clock, primary)?;
     Some(format!(
-        "the primary {primary} ships no log to the store: add [store] to its trine.toml, if it is missing"
+        "the primary {primary} archives no transaction log to the store: add [store] to its trine.toml, if \
+         it is missing"
     ))
 }
 
@@ -185,7 +186,7 @@ async fn read_log(cx: &Context, order: &ShipOrder, range: Range<u64>) -> Result<
             Err(error) => return Err(unavailable(&error.chain())),
         }
     }
-    Err(unavailable("the database has not received this log"))
+    Err(unavailable("the database has not received this transaction log"))
 }
 
 /// Makes the database keep the log that the store lacks, and no more.
@@ -195,7 +196,7 @@ pub(super) async fn keep_log(cx: &Context) {
             Ok(Ok(())) => KEEP_INTERVAL,
             // The database may be starting. Its own reports say if it fails.
             failed => {
-                tracing::debug!(?failed, "can't make the database keep its log for the store");
+                tracing::debug!(?failed, "can't make the database retain its transaction log for the store");
                 ANSWER_WITHIN
             }
         };

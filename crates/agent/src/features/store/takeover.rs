@@ -138,7 +138,7 @@ impl Takeover {
     pub(super) fn reason(&self) -> Option<String> {
         let describe = |(node, outcome): (&NodeName, &ShipOutcome)| match outcome {
             ShipOutcome::Failed(why) => Some((0, format!("{node}: {why}"))),
-            ShipOutcome::Gone => Some((1, format!("{node} no longer has the log"))),
+            ShipOutcome::Gone => Some((1, format!("{node} no longer has the transaction log"))),
             ShipOutcome::Unavailable(why) => Some((2, format!("{node}: {why}"))),
             ShipOutcome::Done | ShipOutcome::Empty => None,
         };

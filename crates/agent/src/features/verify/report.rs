@@ -25,7 +25,7 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
         what: "the copies of the data differ".to_owned(),
         places: seen.problems.iter().map(|(node, problem)| format!("{node}: {problem}")).collect(),
         more: 0,
-        why: "Somebody has written without the binary log (sql_log_bin = 0, as in many dumps), or a copy is \
+        why: "Somebody has written without the binlog (sql_log_bin = 0, as in many dumps), or a copy is \
               damaged. Data that only the primary has is lost at the next failover."
             .to_owned(),
         remedy: "trine could not tell which copy is right, so check the data at each instance endpoint. If \

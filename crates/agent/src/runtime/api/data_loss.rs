@@ -106,8 +106,8 @@ pub(super) async fn accept_for(
             // Without an estimate, an earlier command line would go on, and would not look at the store.
             return Err(ApiError::no_majority(format!(
                 "{name} shows no position, so the loss is not known yet. To read its position, {name} must \
-                 start its database as a standby, which receives no log until the node reaches a majority. A \
-                 former primary of MariaDB may need a rebuild afterwards"
+                 start its database as a standby, which replicates nothing until the node reaches a \
+                 majority. A former primary of MariaDB may need a rebuild afterwards"
             )));
         }
         reasons = read.reasons;
@@ -126,8 +126,8 @@ pub(super) async fn accept_for(
     });
     if is_stuck {
         return Err(ApiError::failed(format!(
-            "{winner} can't apply its log, so it can't lead: see \"A statement stops every copy\" in \
-             docs/emergencies.md"
+            "{winner} can't apply its transaction log, so it can't lead: see \"A statement stops every \
+             copy\" in docs/emergencies.md"
         )));
     }
     let mut estimate = estimate_loss(
@@ -161,7 +161,8 @@ pub(super) async fn accept_for(
         require_store_log(&node.failover, position).await?;
     } else {
         return Err(ApiError::wrong_use(format!(
-            "send this request to {winner}: only the node that continues can take the log of the store"
+            "send this request to {winner}: only the node that continues can fetch the transaction log from \
+             the store"
         )));
     }
     if !is_majority {
@@ -188,9 +189,9 @@ pub(super) async fn accept_for(
         node.failover.restart.send_replace(Some(RestartReason::Reform { state, actor }));
         let message = format!(
             "{winner} continues without the other nodes, in a new consensus group. They join this group when \
-             they return. Data that only they have is then removed from their copies. In most cases, the log \
-             with this data is kept in kept/. If you may need this data, save their data directories before \
-             you start their agents"
+             they return. Data that only they have is then removed from their copies. In most cases, the \
+             transaction log with this data is kept in kept/. If you may need this data, save their data \
+             directories before you start their agents"
         );
         return Ok(Accepted { request: None, message, estimate: Some(estimate) });
     }

@@ -170,7 +170,7 @@ fn zone_finding(state: &trine_protocol::ClusterState) -> Option<ClusterFinding> 
 fn missing_precautions(config: &trine_config::Config) -> impl Iterator<Item = ClusterFinding> {
     let backups = config.store.is_none().then_some([
         "the cluster has no backups",
-        "The standbys repeat every mistake, such as a dropped table.",
+        "The standbys replicate every mistake, such as a dropped table.",
         "set store.url on every node: see docs/backup.md.",
     ]);
     let notifications = (config.notify.is_empty() && config.heartbeat_url.is_none()).then_some([
@@ -246,7 +246,7 @@ fn merge_findings(
         ));
     }
     const UPGRADE: [&str; 2] = [
-        "Different versions are only for the time of an upgrade.",
+        "Nodes should run different versions only during an upgrade.",
         "upgrade the other nodes: standbys first, then `trine switchover`, then the former primary.",
     ];
     all.extend(version_difference("trine", &versions, UPGRADE));
@@ -321,7 +321,7 @@ fn rewound_data(kept: Vec<KeptEntry>) -> Option<Finding> {
     let place = |k: &KeptEntry| format!("{} ({} MiB)", k.path.display(), k.bytes >> 20);
     Some(Finding {
         severity: trine_engine_core::Severity::Note,
-        what: "a rewind or a rebuild has removed changes from a copy".to_owned(),
+        what: "a rewind or a rebuild has removed changes from a node".to_owned(),
         places: kept.iter().take(MAX_SHOWN).map(place).collect(),
         more: kept.len().saturating_sub(MAX_SHOWN) as u64,
         why: "The primary does not have these changes. Above 1 GiB, the oldest of them are deleted."
@@ -365,7 +365,7 @@ pub(crate) fn missing_addresses(
 fn foreign_address(host: &HostAddress, ip: IpAddr) -> Option<Finding> {
     // The system lets nobody use the address of another machine.
     let is_foreign = host.ip().is_none() && UdpSocket::bind((ip, 0)).is_err();
-    let what = "the node's host name does not stand for an address of this machine";
+    let what = "the node's host name does not resolve to an address of this machine";
     let why = "Other nodes and clients reach this node only if something forwards their connections.";
     let remedy = "correct the name in DNS or in /etc/hosts, or the node's address in every trine.toml.";
     let places = vec![format!("{host} is {ip}")];

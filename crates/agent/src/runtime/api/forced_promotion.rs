@@ -19,7 +19,7 @@ use crate::shared::read_state;
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 
-const DEPARTURE: &str = "Switch the other site off, and create it anew: it stops only when both reach the \
+const DEPARTURE: &str = "Switch the other site off, and recreate it: it stops only when both reach the \
     store, and if it is promoted before that, this site stops instead";
 
 pub(super) async fn force(

@@ -34,7 +34,8 @@ impl Outline {
                 "Resume automatic repair".to_owned(),
                 [
                     "Copies that need a repair are rewound or rebuilt at once".to_owned(),
-                    "Caution ends: replacements, rollouts and moves for slowness go on".to_owned(),
+                    "Caution ends: replacements, rollouts and switchovers from a slow primary resume"
+                        .to_owned(),
                 ],
                 [],
             ),
@@ -88,7 +89,9 @@ fn switchover(primary: &str, to: Option<&NodeName>, state: &ClusterState) -> Out
                 false => format!("{primary} writes its changed data to disk, while clients go on"),
             },
             "New transactions wait at the endpoints of all nodes".to_owned(),
-            format!("{primary} finishes the open transactions, stops, and hands over its whole log"),
+            format!(
+                "{primary} finishes the open transactions, stops, and hands over its whole transaction log"
+            ),
             format!("{successor} becomes the primary, and the waiting clients go on there"),
             format!("{primary} follows as a standby"),
         ],

@@ -203,7 +203,7 @@ async fn switchover_checks(
     }
     if let Some(to) = to {
         let successor = obstacles.successor.map_or(Ok(()), Err);
-        checks.push(check(&format!("{to} has the log of {primary}"), successor));
+        checks.push(check(&format!("{to} has the transaction log of {primary}"), successor));
     }
     checks
 }

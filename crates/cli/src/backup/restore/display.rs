@@ -104,7 +104,7 @@ fn show(bar: &mut ProgressBar, event: RestoreEvent<'_>) {
             bar.inc(amount);
             if Some(bar.position()) >= bar.length() {
                 bar.finish_and_clear();
-                print::note("replaying the log");
+                print::note("replaying the transaction log");
             }
         }
         RestoreEvent::AlreadyRestored(node) => print::note(format!("{node} has this state already")),

@@ -85,13 +85,13 @@ fn explain_no_plan(catalog: &Catalog, target: &RestoreTarget, error: StoreError)
         }
         StoreError::OutsideWindows => {
             let what = match target {
-                RestoreTarget::Latest => "the newest log has no base backup".to_owned(),
+                RestoreTarget::Latest => "the newest transaction log has no base backup".to_owned(),
                 RestoreTarget::Time(time_ms) => {
                     format!("{} can't be restored", local_time::with_zone(*time_ms))
                 }
                 RestoreTarget::Offset(_) => "this position can't be restored".to_owned(),
                 RestoreTarget::Backup(name) => {
-                    format!("the store lacks the log that the backup {name} needs")
+                    format!("the store lacks the transaction log that the backup {name} needs")
                 }
             };
             Failure::not_safe(format!("{what}\n{}", describe_windows(&catalog.windows(), unit)))

@@ -36,7 +36,10 @@ pub(super) async fn restore_in_place(args: &RestoreArgs) -> CliResult {
     }
     if let Some(incarnation) = args.join {
         if args.yes.is_none() {
-            return Err(unconfirmed(format!("{} would put its data aside, and clone anew", nodes.seed.node)));
+            return Err(unconfirmed(format!(
+                "{} would put its data aside, and clone again",
+                nodes.seed.node
+            )));
         }
         return join(args, &nodes, local.as_ref(), incarnation).await;
     }

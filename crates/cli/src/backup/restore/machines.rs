@@ -102,7 +102,7 @@ fn check_same_arguments(plan: &ClusterPlan, out: &Path, password: Option<&str>) 
     }
     Err(Failure::wrong_use(format!("{} was created with other arguments", seed.dir.display()))
         .hint(format!("to keep its settings, restore with --config {}", path.display()))
-        .add_hint(format!("to begin anew, remove this directory and {}", out.display())))
+        .add_hint(format!("to start over, remove this directory and {}", out.display())))
 }
 
 fn next_steps(plan: &ClusterPlan, seed: &Config, out: &Path) -> Vec<String> {

@@ -108,7 +108,7 @@ async fn await_last_log(mut job: RestoreJob, stores: &[Store], name: &str) -> Cl
     }
     let unit = OffsetUnit::of_store(job.store.descriptor());
     let prefix = if unit == OffsetUnit::Transactions { "position:" } else { "" };
-    Err(Failure::not_safe(format!("{name} is alive, and the store lacks the end of its log"))
+    Err(Failure::not_safe(format!("{name} is alive, and the store lacks the end of its transaction log"))
         .hint(format!("see `trine status` on {name}, and run this again"))
         .add_hint(format!(
             "to go on without its last commits, switch it off, and use --to {prefix}{}",

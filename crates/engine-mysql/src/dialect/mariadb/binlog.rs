@@ -56,7 +56,7 @@ pub(crate) fn parts_to_apply(
             parts.append(&mut open);
         }
     })?;
-    gap.map_or(Ok(parts), |gap| Err(invalid(&format!("the log lacks the transactions after {gap}"))))
+    gap.map_or(Ok(parts), |gap| Err(invalid(&format!("the binlog lacks the transactions after {gap}"))))
 }
 
 /// Returns the first log file that the database's recovery would search for uncommitted transactions, as this
@@ -417,7 +417,7 @@ mod tests {
     /// If such a file were taken for an empty one, acknowledged transactions would be lost.
     #[test]
     fn what_cant_be_understood_is_not_empty() {
-        assert!(why_unreadable(b"not a log at all, but long enough for a header").contains("binary log"));
+        assert!(why_unreadable(b"not a log at all, but long enough for a header").contains("binlog"));
         assert!(why_unreadable(&[&MAGIC[..], &[0; 300], b"x"].concat()).contains("no event at byte 4"));
         let encrypted = [&MAGIC[..], &event(15, &[0; 90]), &event(164, &[1; 17]), &[0xa5; 300]].concat();
         assert!(why_unreadable(&encrypted).contains("encrypted"));

@@ -106,7 +106,7 @@ pub(super) const PROGRAMS: RequiredPrograms = RequiredPrograms {
 /// Returns the last transaction that was applied from a primary, and the last transaction in the database's
 /// own log.
 pub(crate) async fn log_ends(session: &mut MysqlSession) -> Result<(LogEnd, LogEnd), EngineError> {
-    const ACTION: &str = "report how far it has applied the log";
+    const ACTION: &str = "report how far it has applied the binlog";
     let row = session.row(ACTION, "select @@global.gtid_slave_pos, @@global.gtid_binlog_pos").await?;
     let place = |at: usize| -> Result<LogEnd, EngineError> {
         let text: Option<String> = row.as_ref().and_then(|r| column(r, at));
@@ -119,7 +119,7 @@ pub(crate) async fn log_ends(session: &mut MysqlSession) -> Result<(LogEnd, LogE
 /// Returns the number of the log's last file, and the offset where it ends. Includes commits that wait for
 /// the standbys.
 pub(super) async fn file_end(session: &mut MysqlSession) -> Result<(u64, u64), EngineError> {
-    const ACTION: &str = "report where its log ends";
+    const ACTION: &str = "report where its binlog ends";
     let row = session.row(ACTION, "show master status").await?;
     let end = row.and_then(|r| in_files(&column::<String>(&r, 0)?, column(&r, 1)?));
     end.ok_or(EngineError::Unreadable { action: ACTION })
@@ -155,7 +155,7 @@ pub(crate) async fn own_transactions(
     session: &mut MysqlSession,
     server: u32,
 ) -> Result<OwnTransactions, EngineError> {
-    const ACTION: &str = "report who has written its log";
+    const ACTION: &str = "report who has written its binlog";
     let text: String = session.value(ACTION, "select @@global.gtid_binlog_state").await?;
     let all = gtid::parse_list(&text).map_err(|_| EngineError::Unreadable { action: ACTION })?;
     let number = all.iter().filter(|g| g.server == server).map(|g| g.number).max().unwrap_or(0);

@@ -5,18 +5,18 @@ use crate::paths::own;
 
 pub(crate) const SETTING_RULES: SettingRules = SettingRules {
     fixed: &[
-        ("log_bin", "binlog", "the standbys replicate this log"),
+        ("log_bin", "binlog", "the standbys replicate from the binlog"),
         ("log_slave_updates", "ON", "a standby must be able to lead at once"),
-        ("binlog_format", "ROW", "the copies must be equal whatever a statement does"),
-        ("binlog_checksum", "CRC32", "a damaged log must be noticed"),
+        ("binlog_format", "ROW", "the nodes' data must be equal whatever a statement does"),
+        ("binlog_checksum", "CRC32", "a damaged binlog must be detected"),
         (
             "encrypt_binlog",
             "OFF",
-            "the agent reads the logs that the database would delete, and does not have the keys: encrypt \
+            "the agent reads the binlogs that the database would delete, and does not have the keys: encrypt \
              the disks instead",
         ),
-        ("gtid_domain_id", "0", "GTIDs show the position of a copy"),
-        ("gtid_strict_mode", "ON", "GTIDs show the position of a copy"),
+        ("gtid_domain_id", "0", "GTIDs show the position of a node"),
+        ("gtid_strict_mode", "ON", "GTIDs show the position of a node"),
         ("sync_binlog", "1", "a commit that was acknowledged must survive a power loss"),
         ("innodb_flush_log_at_trx_commit", "1", "a commit that was acknowledged must survive a power loss"),
         ("innodb_doublewrite", "ON", "a page half written in a power loss must be repairable"),
@@ -28,8 +28,8 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("read_only", "ON", "the cluster decides who is the primary"),
         ("skip_slave_start", "ON", "the cluster decides who follows whom"),
         ("slave_net_timeout", "4", "a lost primary must be noticed"),
-        ("relay_log", "received", "the agent manages the received log"),
-        ("relay_log_purge", "ON", "the agent manages the received log"),
+        ("relay_log", "received", "the agent manages the relay log"),
+        ("relay_log_purge", "ON", "the agent manages the relay log"),
         ("skip_name_resolve", "ON", "clients connect through the endpoint on this machine"),
         ("skip_networking", "ON", "clients and standbys connect through the agent"),
         ("local_infile", "ON", "the client decides"),
@@ -42,14 +42,14 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
 
     owned: &[
         ("init_rpl_role", "the agent decides it"),
-        ("init_slave", "a standby executes the log and nothing else"),
+        ("init_slave", "a standby executes the binlog and nothing else"),
         ("ssl", "the endpoints have the node's certificate"),
-        ("aria_log_dir_path", "a copy must be in one directory"),
-        ("rocksdb_datadir", "a copy must be in one directory"),
-        ("rocksdb_wal_dir", "a copy must be in one directory"),
-        ("binlog_storage_engine", "a binary log in InnoDB has no semi-synchronous replication"),
-        ("binlog_directory", "the agent manages the log's files"),
-        ("master_info_file", "the agent manages the log's files"),
+        ("aria_log_dir_path", "all data must be in one directory"),
+        ("rocksdb_datadir", "all data must be in one directory"),
+        ("rocksdb_wal_dir", "all data must be in one directory"),
+        ("binlog_storage_engine", "a binlog in InnoDB has no semi-synchronous replication"),
+        ("binlog_directory", "the agent manages the binlog files"),
+        ("master_info_file", "the agent manages the binlog files"),
         ("ignore_db_dirs", "the agent has its own directory in the data directory"),
     ],
 

@@ -105,7 +105,7 @@ pub(super) const PROGRAMS: RequiredPrograms = RequiredPrograms {
 
 /// Returns the GTIDs of all transactions that the database has executed.
 pub(crate) async fn executed(session: &mut MysqlSession) -> Result<GtidSet, EngineError> {
-    const ACTION: &str = "report how far it has applied the log";
+    const ACTION: &str = "report how far it has applied the binlog";
     let text: String = session.value(ACTION, "select @@global.gtid_executed").await?;
     GtidSet::parse(&text).map_err(|_| EngineError::Unreadable { action: ACTION })
 }
@@ -125,7 +125,7 @@ pub(super) async fn acknowledging_connections(
 
 /// Returns how many transactions this server has written.
 pub(crate) async fn own_transactions(session: &mut MysqlSession) -> Result<OwnTransactions, EngineError> {
-    const ACTION: &str = "report who has written its log";
+    const ACTION: &str = "report who has written its binlog";
     let server: String = session.value(ACTION, "select @@server_uuid").await?;
     let count = executed(session).await?.count_of(&server.to_ascii_lowercase());
     Ok(OwnTransactions::Count { server, count })

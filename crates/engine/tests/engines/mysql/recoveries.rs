@@ -107,7 +107,7 @@ async fn a_log_below_its_data_is_damage_and_is_kept(cluster: Cluster) {
             // As in a copy of an earlier release, whose InnoDB may have the positions of another log.
             fs::write(node.data().join("trine.start"), r#"{"logs":"."}"#).unwrap();
         }
-        assert_damaged(node, "the binary log has lost").await;
+        assert_damaged(node, "the binlog has lost").await;
         let kept = fs::read_dir(node.config.dir.join("kept")).unwrap().next().unwrap().unwrap().path();
         let rest = fs::read(kept.join("rest")).unwrap();
         assert!(whole.ends_with(&rest) && rest.windows(8).any(|text| text == b"late-59-"));
@@ -130,7 +130,7 @@ async fn a_log_below_its_data_is_damage_and_is_kept(cluster: Cluster) {
     insert(&third, "last").await;
     third.kill_and_wait().await;
     fs::write(file, short).unwrap();
-    assert_damaged(&third, "the binary log has lost").await;
+    assert_damaged(&third, "the binlog has lost").await;
 }
 
 /// Each round ends with other statements, because the check looks at the end of the log.

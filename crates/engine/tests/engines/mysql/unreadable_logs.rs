@@ -20,14 +20,14 @@ async fn an_unreadable_log_stops_the_start_and_stays() {
     // The end of a former primary's log.
     let tail = data.join("binlog.999999");
     fs::write(&tail, UNREADABLE).unwrap();
-    assert_refused(node.engine.start().await, "the end of its log", "binlog.999999");
+    assert_refused(node.engine.start().await, "the end of its binlog", "binlog.999999");
     assert_eq!(fs::read(&tail).unwrap(), UNREADABLE);
     fs::remove_file(tail).unwrap();
 
     // The relay log. The first start sets it aside, and the second start must not forget it.
     fs::write(data.join("received.000001"), UNREADABLE).unwrap();
     for _ in 0..2 {
-        assert_refused(node.engine.start().await, "the received log", "received.000001");
+        assert_refused(node.engine.start().await, "the relay log", "received.000001");
         let sealed = node.engine.seal().await;
         assert!(sealed.is_err(), "the copy reports a position without this log: {sealed:?}");
         node.kill_and_wait().await;

@@ -146,7 +146,7 @@ async fn a_diverged_copy_is_reported_before_it_follows() {
     let history = n2.engine.history().await.unwrap();
     let found = n1.engine.follow(&n2.upstream(), &history).await.unwrap();
     assert!(
-        matches!(&found, FollowOutcome::Diverged(why) if why.contains("log of n2 diverged")),
+        matches!(&found, FollowOutcome::Diverged(why) if why.contains("WAL of n2 diverged")),
         "{found:?}"
     );
     assert_eq!(n1.inspect().await.following, None);

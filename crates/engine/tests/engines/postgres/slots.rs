@@ -73,7 +73,7 @@ async fn a_standby_whose_slot_has_lost_its_log_gets_a_new_copy() {
             let history = n1.engine.history().await.unwrap();
             match n.engine.follow(&n1.upstream(), &history).await.unwrap() {
                 // The primary's files show this, and no message of another program.
-                FollowOutcome::TooFarBehind(why) => why.contains("n1 only has the log from"),
+                FollowOutcome::TooFarBehind(why) => why.contains("n1 only has the WAL from"),
                 FollowOutcome::Diverged(why) => panic!("{why}"),
                 FollowOutcome::Streaming | FollowOutcome::Connecting => false,
             }
