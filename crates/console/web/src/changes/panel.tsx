@@ -182,7 +182,7 @@ function NewMachine({ command }: { command: string }) {
                 The new machine needs a certificate, and no node has the CA's key. Run this where the key is:
             </p>
             <Command text={command} />
-            <Prose text="`CA` is the key's folder. On the new machine, run `trine node join FILE`." />
+            <Prose text="`CA` is the key's directory. On the new machine, run `trine node join FILE`." />
         </Note>
     );
 }

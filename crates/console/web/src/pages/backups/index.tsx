@@ -98,7 +98,7 @@ function Setup() {
                 {[
                     "Run `trine store create-key store.key`. Keep a copy outside the cluster and " +
                         "outside the store: without the key, nothing can be restored.",
-                    "Copy the file into each node's folder, with mode 0600.",
+                    "Copy the file into each node's directory, with mode 0600.",
                     'Add `[store]` with `url = "s3://BUCKET/PREFIX"` to each `trine.toml`.',
                     "Restart the agents, one after the other.",
                 ].map((text) => (
