@@ -8,7 +8,7 @@ use anyhow::Result;
 use serde_json::json;
 use trine_protocol::{
     Change, ClusterSettings, ClusterState, Command, Controller, CopyState, DatabaseState, Epoch,
-    FeatureLevel, Member, Moment, NodeName, NodeReport, Position, ReceivedReport, SyncRule,
+    FeatureLevel, Member, Moment, NodeName, NodeReport, ObservedCluster, Position, ReceivedReport, SyncRule,
 };
 use trine_tests::now_ns;
 
@@ -130,7 +130,8 @@ pub(crate) fn run(results: &mut Results) -> Result<()> {
     });
     for (what, state) in [("all is well", &quiet), ("an election", &electing)] {
         let mut controller = Controller::default();
-        let reports = reports(state, Moment::from_nanos(1));
+        let reports =
+            ObservedCluster { reports: reports(state, Moment::from_nanos(1)), ..Default::default() };
         let start = now_ns();
         let mut proposed = 0;
         for n in 0..STEPS {

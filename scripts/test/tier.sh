@@ -65,7 +65,7 @@ if [ "$tier" != gate ]; then
     ! has preset || bash scripts/install.sh presets
     ! has patroni_cluster || bash scripts/install.sh patroni-program
     ! has ::package:: || bash scripts/hosts/machines.sh prepare
-    ! has release\|mixed_cluster || bash scripts/build/previous-version.sh --build
+    ! has release || bash scripts/build/previous-version.sh --build
 fi
 ! has ::releases:: || bash scripts/build/previous-version.sh --build-latest
 

@@ -115,12 +115,17 @@ pub enum AgentError {
     TaskEnded(String),
     /// This node has lost its vote, or consensus has stopped.
     #[error("{}", match .0 {
-        trine_consensus::Membership::Failed(why) if why == trine_transport::REVOKED => why.clone(),
         trine_consensus::Membership::Failed(why) => format!("consensus has stopped: {why}"),
         _ => "this node has lost its vote (trine node replace). To let it join again, move its state \
               directory away and start its agent; keep the data".to_owned(),
     })]
     MembershipLost(trine_consensus::Membership),
+    /// The other nodes refuse this node's certificate.
+    #[error("{}", trine_transport::REVOKED)]
+    Revoked,
+    /// Another node runs a release from which there is no rolling upgrade.
+    #[error("{0} runs a release of trine before 0.3.0. {steps}", steps = trine_api::UPGRADE_STEPS)]
+    UnsupportedPeer(trine_protocol::NodeName),
     /// The node's folder can't be used because of a restore.
     #[error(transparent)]
     Switch(#[from] crate::incarnation::SwitchError),

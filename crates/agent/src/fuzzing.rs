@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use trine_config::Config;
 use trine_protocol::{
-    ClusterState, Command, Condition, Controller, CopyState, Moment, NodeName, NodeReport, ReceivedReport,
-    goal,
+    ClusterState, Command, Condition, Controller, CopyState, Moment, NodeName, NodeReport, ObservedCluster,
+    ReceivedReport, goal,
 };
 
 use crate::failover::controller::Greeting;
@@ -37,7 +37,7 @@ pub fn trine_toml(bytes: &[u8]) {
 /// another incarnation. There are 0.3 s between two lines.
 pub fn controller(bytes: &[u8]) {
     let (mut state, mut controller) = (ClusterState::default(), Controller::default());
-    let (mut heard, mut now) = (BTreeMap::new(), Moment::ZERO);
+    let (mut heard, mut now) = (ObservedCluster::default(), Moment::ZERO);
     for line in bytes.split(|b| *b == b'\n') {
         let _ = serde_json::from_slice::<Greeting>(line);
         if let Ok(command) = serde_json::from_slice::<Command>(line) {
@@ -45,12 +45,14 @@ pub fn controller(bytes: &[u8]) {
         }
         let Ok(reports) = serde_json::from_slice::<BTreeMap<NodeName, NodeReport>>(line) else { continue };
         now = now + Duration::from_millis(300);
-        heard.extend(reports.into_iter().map(|(node, report)| (node, ReceivedReport { report, at: now })));
+        heard
+            .reports
+            .extend(reports.into_iter().map(|(node, report)| (node, ReceivedReport { report, at: now })));
         for change in controller.step(&state, &heard, now) {
             let Some(by) = state.members.keys().next().cloned() else { return };
             let _ = state.apply(&Command::new(by, 0, change));
         }
-        for (node, ReceivedReport { report, .. }) in &heard {
+        for (node, ReceivedReport { report, .. }) in &heard.reports {
             for atomic_rewind in [false, true] {
                 let (promised, data, needs) = (report.promised, CopyState::Complete, report.needs);
                 let _ = goal(&state, node, Condition { promised, data, needs, atomic_rewind });

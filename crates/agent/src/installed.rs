@@ -35,16 +35,17 @@ pub struct InstalledPrograms {
 /// error says for people why the agent must not restart.
 pub(crate) async fn probe(level: FeatureLevel) -> Result<InstalledPrograms, String> {
     let program = own_program::installed();
-    let too_old =
-        format!("{} is too old for feature level {level}: install a newer trine", program.display());
     let arguments = std::env::args_os().skip(1).chain(["--probe".into()]).collect();
-    let said = match output(&program, arguments).await {
-        Err(why) if why.contains("'--probe'") => return Err(too_old),
-        said => said?,
-    };
+    let said = output(&program, arguments).await?;
     let found: InstalledPrograms = serde_json::from_str(&said)
         .map_err(|_| format!("{} does not answer like trine: install it again", program.display()))?;
-    if found.level < level { Err(too_old) } else { Ok(found) }
+    if found.level < level {
+        return Err(format!(
+            "{} is too old for feature level {level}: install a newer trine",
+            program.display()
+        ));
+    }
+    Ok(found)
 }
 
 /// The version of this process. Only the whole program knows its commit.

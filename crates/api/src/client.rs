@@ -136,10 +136,6 @@ impl Client {
     /// # Errors
     /// [`ClientError`].
     pub async fn events_since(&self, after: u64, since_ms: u64) -> Result<Vec<EventView>, ClientError> {
-        if since_ms == 0 {
-            // Also an older agent takes this question.
-            return self.events(after, false).await;
-        }
         self.fetch_events(&format!("/v1/events?after={after}&since={since_ms}"), false).await
     }
 

@@ -78,7 +78,7 @@ pub use json::switchover::{
 pub use json::tokens::{ChangedToken, TokenList, TokenRequest, TokenRole, TokenView};
 pub use json::troubles::TroubleView;
 pub use json::upgrade::{
-    NodeVersions, ProgramVersions, UPGRADE_BY_HAND, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
+    NodeVersions, ProgramVersions, UPGRADE_STEPS, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
     UpgradeStage, UpgradeStatus,
 };
 pub use json::uris::{ClientAccess, TlsScheme, Uris};

@@ -45,11 +45,6 @@ async fn acknowledge(args: &args::AcknowledgeArgs) -> CliResult {
 /// Formats the troubles for `trine status`: one short paragraph for each. Those that need a person most come
 /// first, and those whose cause is gone are left out, unless they still count for the health.
 pub(crate) fn summary(status: &Status, colors: Colors, width: usize) -> Vec<String> {
-    if status.troubles.is_empty() {
-        // The agent that answers may be older than this command, and then lists only texts.
-        let alarms = status.alarms.iter().flat_map(|alarm| print::wrap(&format!("! {alarm}"), width, 2));
-        return alarms.map(|line| colors.bad(&line)).collect();
-    }
     let is_critical = |t: &TroubleView| t.severity == TroubleSeverity::Critical && t.alarm_since_ms.is_some();
     let mut troubles: Vec<_> = status.troubles.iter().filter(|t| !t.ending || is_critical(t)).collect();
     troubles.sort_by_key(|t| (t.alarm_since_ms.is_none(), t.acknowledged_by.is_some()));

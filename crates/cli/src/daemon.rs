@@ -187,7 +187,7 @@ pub(crate) fn failure(e: impl Into<AgentError>) -> Failure {
     let exit = match &e {
         AgentError::Config(_) | AgentError::Engine(EngineError::Config(_)) => Exit::WrongUse,
         // The service does not start such an agent again.
-        AgentError::MembershipLost(_) if e.to_string() == trine_transport::REVOKED => Exit::Unsafe,
+        AgentError::Revoked | AgentError::UnsupportedPeer(_) => Exit::Unsafe,
         _ => Exit::Failed,
     };
     Failure { exit, ..Failure::failed(error_chain(&e)) }

@@ -302,7 +302,6 @@ pub(crate) async fn rebuild(args: &NodeArgs, force: bool) -> CliResult {
     let (node, timeout) = (args.node.clone(), Duration::from_secs(args.timeout));
     let accepted = match force {
         true => client.rebuild(&trine_api::RebuildRequest::new(node, true)).await?,
-        // Older agents understand only this request.
         false => wait::until_accepted(&client, &Request::Rebuild { node }, None, timeout).await?,
     };
     print_warning(&accepted);

@@ -26,7 +26,6 @@ pub(crate) async fn switchover(args: &SwitchoverArgs) -> CliResult {
     let accepted = if args.force {
         client.switchover(&request).await?
     } else {
-        // Older agents understand only this request, and an upgrade needs a switchover.
         wait::until_accepted(&client, &Request::Switchover { to: request.to }, None, timeout).await?
     };
     crate::requests::print_warning(&accepted);

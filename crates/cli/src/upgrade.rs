@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use trine_api::{
-    Client, ClientError, ErrorCode, NodeState, ProgramVersions, UPGRADE_BY_HAND, UpgradeAction, UpgradeOrder,
+    Client, ClientError, ErrorCode, NodeState, ProgramVersions, UPGRADE_STEPS, UpgradeAction, UpgradeOrder,
     UpgradePlan, UpgradeRequest, UpgradeStage,
 };
 use trine_platform::{BootClock, Clock};
@@ -29,13 +29,12 @@ const NEW_DEFAULTS: &str = "### New defaults that can stop an application\n";
 
 pub(crate) async fn upgrade(args: &UpgradeArgs) -> CliResult {
     let client = connect::to_cluster(&args.target)?.client;
-    let latest = match client.upgrade_status().await {
-        // The agents do not know the route.
-        Err(ClientError::Refused(refusal)) if refusal.code == ErrorCode::WrongUse => {
-            return Err(Failure::failed(UPGRADE_BY_HAND));
-        }
-        status => status?.order,
-    };
+    let status = client.status().await?;
+    if let Some(old) = status.nodes.iter().find(|node| node.is_unsupported()) {
+        return Err(Failure::not_safe(format!("{} runs a release of trine before 0.3.0", old.name))
+            .hint(UPGRADE_STEPS));
+    }
+    let latest = client.upgrade_status().await?.order;
     let is_watched = |order: &UpgradeOrder| {
         order.stage.is_active()
             && !matches!(order.stage, UpgradeStage::Scheduled | UpgradeStage::Rehearsing)

@@ -21,24 +21,7 @@ pub struct AutoscalingConfig {
     pub hook_timeout: Duration,
 }
 
-impl AutoscalingConfig {
-    /// A hash by which the nodes compare their settings. The arguments of a hook may contain a secret.
-    pub fn fingerprint(&self) -> u64 {
-        let Self { policy: p, up, down, hook_timeout } = self;
-        let times = [
-            p.window,
-            p.scale_out_cooldown,
-            p.scale_in_cooldown,
-            p.start_timeout,
-            p.drain_timeout,
-            *hook_timeout,
-        ];
-        let hooks = [up, down].map(|hook| (hook.program.to_string_lossy(), &hook.args));
-        let numbers = (p.target, p.min, p.max, times.map(|time| time.as_secs()));
-        let all = serde_json::json!((p.metric.as_str(), p.scale_in, numbers, hooks));
-        xxhash_rust::xxh3::xxh3_64(all.to_string().as_bytes())
-    }
-}
+impl AutoscalingConfig {}
 
 /// A program that starts or removes a read replica.
 #[derive(Clone, Debug, PartialEq, Eq)]

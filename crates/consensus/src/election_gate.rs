@@ -23,7 +23,7 @@ use trine_transport::Peers;
 use crate::leader_contact::LeaderContact;
 use crate::messages::{GroupHello, HELLO};
 use crate::observer::Signals;
-use crate::types::{Membership, Raft, name_of};
+use crate::types::{Raft, name_of};
 
 /// The pause between two rounds of questions.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -93,7 +93,7 @@ impl ElectionGate {
         let mut membership = self.signals.membership.subscribe();
         let mut leader = self.signals.leader.subscribe();
         loop {
-            if matches!(*membership.borrow_and_update(), Membership::Replaced | Membership::Failed(_)) {
+            if membership.borrow_and_update().is_over() {
                 self.raft.runtime_config().elect(false);
                 return;
             }

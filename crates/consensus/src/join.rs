@@ -54,7 +54,7 @@ impl JoinTask {
                     () = self.leader_lost() => {}
                 }
             }
-            if matches!(*membership.borrow(), Membership::Replaced | Membership::Failed(_)) {
+            if membership.borrow().is_over() {
                 return;
             }
             match self.request_join().await {
@@ -99,7 +99,7 @@ impl JoinTask {
         match membership {
             Membership::Voter => true,
             Membership::Learner => self.is_accepted,
-            Membership::Joining | Membership::Replaced | Membership::Failed(_) => false,
+            Membership::Joining | Membership::Replaced | Membership::Failed(_) | Membership::Revoked => false,
         }
     }
 
@@ -117,6 +117,10 @@ impl JoinTask {
             match self.peers.call::<_, JoinResponse>(name, JOIN, &join, CALL_TIMEOUT).await {
                 Ok(joined) => return Some(joined),
                 Err(error) => match error.refusal() {
+                    Some(CallRefused::Revoked) => {
+                        self.signals.membership.send_replace(Membership::Revoked);
+                        break;
+                    }
                     Some(CallRefused::NotAllowed(why)) => {
                         self.signals.fail(why.clone());
                         break;

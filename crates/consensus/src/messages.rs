@@ -21,7 +21,6 @@ pub(crate) const HELLO: &str = "consensus/hello";
 pub(crate) struct AppendMessage {
     pub(crate) to: u64,
     pub(crate) request: AppendEntriesRequest<Types>,
-    /// Release 33c4ff34 neither sends nor reads this field.
     #[serde(default)]
     pub(crate) held: EntryCounts,
 }
@@ -40,7 +39,6 @@ pub(crate) struct SnapshotMessage {
     pub(crate) meta: SnapshotMeta,
     /// The state as JSON.
     pub(crate) state: String,
-    /// Release 33c4ff34 neither sends nor reads this field.
     #[serde(default)]
     pub(crate) held: EntryCounts,
 }

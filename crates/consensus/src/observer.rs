@@ -129,7 +129,7 @@ impl Observer {
         self.signals.membership.send_if_modified(|old| {
             // A node recovers from a failure only by a restart, and from its replacement only with a wiped
             // state.
-            let is_over = matches!(old, Membership::Replaced | Membership::Failed(_));
+            let is_over = old.is_over();
             let changed = *old != membership && !is_over;
             if changed {
                 match &membership {

@@ -203,7 +203,7 @@ impl RaftConsensus {
         loop {
             match &*self.signals.membership.borrow() {
                 Membership::Failed(reason) => return Err(ConsensusError::Stopped(reason.clone())),
-                Membership::Replaced => {
+                Membership::Replaced | Membership::Revoked => {
                     return Err(ConsensusError::Stopped(
                         "this node has been removed from the group".to_owned(),
                     ));

@@ -55,6 +55,16 @@ pub enum Membership {
     /// The log could not be read or written, so consensus has stopped on this node. Contains the reason. A
     /// restart may help if the disk works again.
     Failed(String),
+    /// The others refuse the node, because its certificate is revoked. No restart helps.
+    Revoked,
+}
+
+impl Membership {
+    /// Returns `true` if the node takes no part in consensus any more.
+    #[must_use]
+    pub fn is_over(&self) -> bool {
+        matches!(self, Self::Replaced | Self::Failed(_) | Self::Revoked)
+    }
 }
 
 /// The status of consensus as far as this node knows.

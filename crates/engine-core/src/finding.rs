@@ -38,6 +38,15 @@ pub struct Finding {
     pub remedy: String,
 }
 
+/// The accounts whose logins differ from those on a plain server.
+#[derive(Debug, Default)]
+pub struct MisplacedAccounts {
+    /// The accounts for localhost that can log in from the network. They are an alarm.
+    pub exposed: Option<Finding>,
+    /// The accounts that can't log in, or keep others from it.
+    pub locked_out: Vec<Finding>,
+}
+
 impl Finding {
     /// The maximum number of places that a finding lists. A schema without primary keys can have thousands of
     /// tables.

@@ -55,7 +55,7 @@ pub use engine::{
 };
 pub use error::{EngineError, copy_state_after};
 pub use fetched_backup::FetchedBackup;
-pub use finding::{Finding, Severity};
+pub use finding::{Finding, MisplacedAccounts, Severity};
 pub use history::{EpochHistory, Fork};
 pub use inspection::{Inspection, ProcessState, Role, StandbyStatus};
 pub use known_versions::{NewestKnown, version_numbers};

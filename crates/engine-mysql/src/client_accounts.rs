@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use ipnet::IpNet;
+use trine_engine_core::MisplacedAccounts;
 use trine_engine_core::{EngineError, Finding};
-use trine_protocol::NodeProblem;
 
 use crate::dialect::Dialect;
 use crate::session::{column, literal};
@@ -129,7 +129,10 @@ impl Mysql {
         rows.inspect(|_| self.return_session(session))
     }
 
-    pub(crate) async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
+    pub(crate) async fn misplaced_accounts(
+        &self,
+        keeps_hosts: bool,
+    ) -> Result<MisplacedAccounts, EngineError> {
         let mut all = self.account_rules(None).await?;
         // The endpoints refuse the agent's names, and `adopt` gives each account of `app` the same password.
         let is_own = |user: &[u8]| user == b"trine" || user.starts_with(b"trine_");
@@ -143,13 +146,13 @@ impl Mysql {
             let works = |other: &AccountRule| other.is_for_anywhere() || !(is_mysql || other.is_local());
             all.iter().any(|other| other.user == rule.user && works(other))
         };
+        let exposed = Finding::warning(
+            "accounts for localhost can log in from the network",
+            names(&|rule| !keeps_hosts && rule.is_only_local()),
+            "The database sees each client of an endpoint at localhost.",
+            &format!("create accounts for '%' for the clients that use these, and {switch}"),
+        );
         let found = [
-            Finding::warning(
-                NodeProblem::EXPOSED_ACCOUNTS,
-                names(&|rule| !keeps_hosts && rule.is_only_local()),
-                "The database sees each client of an endpoint at localhost.",
-                &format!("create accounts for '%' for the clients that use these, and {switch}"),
-            ),
             Finding::warning(
                 "accounts for certain hosts can't log in",
                 names(&|rule| !rule.is_local() && (is_mysql || !keeps_hosts)),
@@ -182,7 +185,7 @@ impl Mysql {
                 "give their clients accounts for '%'",
             ),
         ];
-        Ok(found.into_iter().flatten().collect())
+        Ok(MisplacedAccounts { exposed, locked_out: found.into_iter().flatten().collect() })
     }
 }
 

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
+use trine_engine_core::MisplacedAccounts;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::inspection_runner::InspectionRunner;
 use trine_engine_core::common::parameters::in_time;
@@ -508,7 +509,7 @@ impl Accounts for MysqlEngine {
         Ok(())
     }
 
-    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError> {
+    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<MisplacedAccounts, EngineError> {
         self.run(|this| async move { this.misplaced_accounts(keeps_hosts).await }).await
     }
 }

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use async_trait::async_trait;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, watch};
+use trine_engine_core::MisplacedAccounts;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::answer_gate::PrimaryGate;
 use trine_engine_core::common::barrier::Barriers;
@@ -628,8 +629,8 @@ impl Accounts for PostgresEngine {
     }
 
     /// A role is not tied to a host.
-    async fn misplaced_accounts(&self, _: bool) -> Result<Vec<Finding>, EngineError> {
-        Ok(Vec::new())
+    async fn misplaced_accounts(&self, _: bool) -> Result<MisplacedAccounts, EngineError> {
+        Ok(MisplacedAccounts::default())
     }
 }
 

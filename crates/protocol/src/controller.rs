@@ -12,14 +12,12 @@ use crate::failure_history::FailureHistory;
 use crate::problem::released::{NO_SAFE_ELECTION, STEPPED_DOWN, WAITS_FOR_APPLY};
 use crate::problem::{NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS};
 use crate::proposals::{begin_epoch, first_seen, raise_alarm};
-use crate::report::{
-    CopyState, DatabaseState, NodeReport, ReceivedReport, Repair, ServiceReport, is_streaming,
-};
+use crate::report::{CopyState, DatabaseState, NodeReport, Repair, is_streaming};
 use crate::stall::{StallDetector, StallReports};
 use crate::state::{ClusterState, EpochState, Leadership, STOPPED};
 use crate::successor::{awaits_proof, may_lead, switchover_target, urgent_successor};
 use crate::survivor::end_exceptions;
-use crate::{Epoch, Moment, NodeName, Proof};
+use crate::{Epoch, FeatureLevel, Moment, NodeName, ObservedCluster, Proof};
 
 /// The age from which a report no longer counts. Five polls of 100 ms.
 const MAX_REPORT_AGE: Duration = Duration::from_millis(500);
@@ -82,58 +80,35 @@ pub struct Controller {
     left_out_since: Option<(Epoch, Moment)>,
     stall: StallDetector,
     failures: FailureHistory,
-    /// The members of the consensus group. `None`: all members of the cluster.
-    group: Option<BTreeSet<NodeName>>,
-    /// The nodes whose seals are under way and have not failed.
-    applying: BTreeSet<NodeName>,
-    /// When the election last waited only for such nodes.
+    /// When the election last waited only for nodes that still apply their log.
     waited_for_apply: Option<Moment>,
-    services: BTreeMap<NodeName, ServiceReport>,
 }
 
 impl Controller {
-    /// Sets the nodes that are members of the consensus group. The feature level does not wait for the other
-    /// nodes: consensus accepts a node only if its version knows the cluster's level.
-    pub fn set_group(&mut self, group: BTreeSet<NodeName>) {
-        self.group = Some(group);
-    }
-
-    /// Sets the nodes that still apply their log for a seal.
-    pub fn set_applying(&mut self, applying: BTreeSet<NodeName>) {
-        self.applying = applying;
-    }
-
-    /// Sets what the nodes have sent with their latest reports, for the next steps.
-    pub fn set_services(&mut self, services: BTreeMap<NodeName, ServiceReport>) {
-        self.services = services;
-    }
-
     /// Returns the changes to propose next. Each change names the epoch in which it was decided, so consensus
     /// refuses a change that arrives too late.
-    pub fn step(
-        &mut self,
-        state: &ClusterState,
-        reports: &BTreeMap<NodeName, ReceivedReport>,
-        now: Moment,
-    ) -> Vec<Change> {
+    pub fn step(&mut self, state: &ClusterState, cluster: &ObservedCluster, now: Moment) -> Vec<Change> {
         if state.members.is_empty() {
             return Vec::new();
         }
-        let fresh: BTreeMap<NodeName, &NodeReport> = reports
-            .iter()
-            .filter(|(name, h)| state.members.contains_key(*name) && now.since(h.at) < MAX_REPORT_AGE)
-            .map(|(name, h)| (name.clone(), &h.report))
-            .collect();
-        match &state.epoch_state {
-            EpochState::Electing { .. } => self.elect_primary(state, &fresh, now),
-            EpochState::Led(led) => self.check_primary(state, led, &fresh, now),
-        }
+        let fresh = cluster.fresh_reports(state, now, MAX_REPORT_AGE);
+        let changes = match &state.epoch_state {
+            EpochState::Electing { .. } => self.elect_primary(state, cluster, &fresh, now),
+            EpochState::Led(led) => self.check_primary(
+                state,
+                led,
+                StallReports { nodes: &fresh, services: &cluster.services },
+                now,
+            ),
+        };
+        new_level(state, &fresh).into_iter().chain(changes).collect()
     }
 
     /// Handles an epoch without a primary: elects a primary as soon as that is safe.
     fn elect_primary(
         &mut self,
         state: &ClusterState,
+        cluster: &ObservedCluster,
         fresh: &BTreeMap<NodeName, &NodeReport>,
         now: Moment,
     ) -> Vec<Change> {
@@ -159,7 +134,7 @@ impl Controller {
         let since = first_seen(&mut self.no_primary_since, state.epoch, now);
         // A copy whose seal does not get on is not worth the wait, however sound it is.
         let is_stuck = |n: &NodeName, r: &NodeReport| {
-            now.since(since) >= PROVED_SEAL_DELAY && is_replaying(state, r) && !self.applying.contains(n)
+            now.since(since) >= PROVED_SEAL_DELAY && is_replaying(state, r) && !cluster.applying.contains(n)
         };
         let doubt = |(n, r): (&NodeName, &&NodeReport)| {
             is_stuck(n, r).then(|| (n.clone(), NodeReport { proof: Proof::Damaged, ..(*r).clone() }))
@@ -167,7 +142,7 @@ impl Controller {
         let (stuck, mut fresh): (Vec<_>, _) = (fresh.iter().filter_map(doubt).collect(), fresh.clone());
         fresh.extend(stuck.iter().map(|(name, report)| (name.clone(), report)));
         let fresh = &fresh;
-        let (covered, mut with_covered) = (covered_by_others(state, fresh, &self.services), fresh.clone());
+        let (covered, mut with_covered) = (covered_by_others(state, fresh, &cluster.services), fresh.clone());
         with_covered.extend(covered.iter().map(|(name, report)| (name.clone(), report)));
         let fresh = &with_covered;
         let mut verdict = elect(state, fresh);
@@ -215,7 +190,7 @@ impl Controller {
                 if now.since(since) < NO_PRIMARY_ALARM_AFTER {
                     return Vec::new();
                 }
-                let missing = missing_after_seals(state, fresh, &self.applying);
+                let missing = missing_after_seals(state, fresh, &cluster.applying);
                 if missing.is_empty() {
                     self.waited_for_apply = Some(now);
                 }
@@ -234,9 +209,10 @@ impl Controller {
         &mut self,
         state: &ClusterState,
         led: &Leadership,
-        fresh: &BTreeMap<NodeName, &NodeReport>,
+        reports: StallReports<'_>,
         now: Moment,
     ) -> Vec<Change> {
+        let fresh = reports.nodes;
         let own = fresh.get(&led.primary).filter(|r| r.stepped_down != Some(state.epoch));
         if let Some((_, why)) = own.and_then(|r| r.failed.as_ref()).filter(|(epoch, _)| *epoch == state.epoch)
         {
@@ -254,14 +230,13 @@ impl Controller {
         }
         // A damaged primary finishes its transactions only if the epoch can't end without it.
         let is_damaged = proof_of(fresh, &led.primary) == Proof::Damaged;
-        if !is_damaged && let Some(handing_over) = self.hand_over(state, led, fresh, now) {
+        if !is_damaged && let Some(handing_over) = self.hand_over(state, led, reports, now) {
             return vec![handing_over];
         }
-        let reports = StallReports { nodes: fresh, services: &self.services };
         if let Some(stalled) = self.stall.step(state, led, reports, now) {
             return vec![stalled];
         }
-        if is_damaged && let Some(handing_over) = self.hand_over(state, led, fresh, now) {
+        if is_damaged && let Some(handing_over) = self.hand_over(state, led, reports, now) {
             return vec![handing_over];
         }
         let mut changes: Vec<Change> = self.failures.epoch_runs(state, led, now).into_iter().collect();
@@ -270,12 +245,11 @@ impl Controller {
         }
         changes.extend(self.not_open_alarm(state, led, now));
         changes.extend(end_exceptions(state, led));
-        changes.extend(new_level(state, led, fresh, self.group.as_ref()));
         let eligible = self.eligible(state, led, fresh, now);
         if led.successor.is_none() {
             changes.extend(sync_rule(state, led, &eligible, fresh));
         }
-        changes.extend(self.request(state, led, &eligible, fresh, now));
+        changes.extend(self.request(state, led, &eligible, reports, now));
         changes
     }
 
@@ -289,18 +263,18 @@ impl Controller {
         &mut self,
         state: &ClusterState,
         led: &Leadership,
-        fresh: &BTreeMap<NodeName, &NodeReport>,
+        reports: StallReports<'_>,
         now: Moment,
     ) -> Option<Change> {
+        let fresh = reports.nodes;
         let short = fresh.get(&led.primary).is_some_and(|r| r.short_of_room);
         let is_damaged = fresh.get(&led.primary).is_some_and(|r| r.proof == Proof::Damaged);
         if !(led.opened && (led.caretaker || short || is_damaged)) {
             return None;
         }
-        let reports = StallReports { nodes: fresh, services: &self.services };
         let mut able = fresh.clone();
         // No request stands for this move, so nothing calls it off: the primary tries the paths beforehand.
-        let tried = self.services.get(&led.primary).and_then(|s| s.successors.as_ref());
+        let tried = reports.services.get(&led.primary).and_then(|s| s.successors.as_ref());
         let tried = tried.filter(|_| short && !led.caretaker);
         able.retain(|node, _| reports.obstacle(node).is_none() && tried.is_none_or(|all| all.contains(node)));
         let do_clients_wait = led.caretaker || (led.successor.is_some() && state.request.is_none());
@@ -380,9 +354,10 @@ impl Controller {
         state: &ClusterState,
         led: &Leadership,
         eligible: &BTreeSet<NodeName>,
-        fresh: &BTreeMap<NodeName, &NodeReport>,
+        reports: StallReports<'_>,
         now: Moment,
     ) -> Vec<Change> {
+        let fresh = reports.nodes;
         let Some((number, request)) = &state.request else { return Vec::new() };
         let refuse = |why: String| vec![Change::EndRequest { number: *number, outcome: Err(why) }];
         match request {
@@ -399,7 +374,6 @@ impl Controller {
             }
             OperatorRequest::Switchover { .. } if !led.opened => Vec::new(),
             OperatorRequest::Switchover { to } => {
-                let reports = StallReports { nodes: fresh, services: &self.services };
                 let able = eligible.iter().filter(|n| reports.obstacle(n).is_none()).cloned().collect();
                 let chosen = |among| switchover_target(state, to.as_ref(), among, fresh);
                 let wanted = eligible.iter().filter(|n| to.as_ref().is_none_or(|to| to == *n));
@@ -442,20 +416,16 @@ impl Controller {
 }
 
 /// Returns the change to the feature level that every member knows, if that level is higher than the
-/// cluster's. A member that does not report may come back with an older version, so the level waits for all
-/// members that have joined the consensus group. A reformed group is new, and its members may be on their
-/// way, so there the level waits for all members of the cluster.
-fn new_level(
-    state: &ClusterState,
-    led: &Leadership,
-    fresh: &BTreeMap<NodeName, &NodeReport>,
-    group: Option<&BTreeSet<NodeName>>,
-) -> Option<Change> {
-    let counts = |n: &&NodeName| state.generation > 0 || group.is_none_or(|group| group.contains(*n));
-    let levels = state.members.keys().filter(counts).map(|n| fresh.get(n).map(|r| r.level));
+/// cluster's. A member that does not report may come back with an older version, so a new level waits for it.
+/// The oldest supported level does not wait, because it is what keeps an unsupported version out.
+fn new_level(state: &ClusterState, fresh: &BTreeMap<NodeName, &NodeReport>) -> Option<Change> {
     // `None` (a member that does not report) is less than any level.
-    let level = levels.min().flatten()?;
-    (led.opened && level > state.level).then_some(Change::RaiseLevel { level })
+    let known = |name| fresh.get(name).map(|report| report.level);
+    let oldest = Some(FeatureLevel::OLDEST_SUPPORTED);
+    let has_majority = state.voters().filter(|voter| known(*voter) >= oldest).count() >= state.majority();
+    let of_all = state.members.keys().map(known).min().flatten().filter(|_| state.is_open());
+    let level = of_all.max(oldest.filter(|_| has_majority))?;
+    (level > state.level).then_some(Change::RaiseLevel { level })
 }
 
 /// Returns the change to the sync rule that fits the standbys, if the present rule does not fit. Also raises

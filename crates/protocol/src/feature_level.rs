@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 ///
 /// The cluster has one level, [`ClusterState::level`](crate::ClusterState::level). The controller raises this
 /// level once every member runs a version that knows the new level. So a cluster can be upgraded node by
-/// node, and every node can go back to the old version until the last node is upgraded. A member that has
-/// never joined the consensus group does not count: it can join only with a version that knows the level.
+/// node, and every node can go back to the old version until the last node is upgraded. The levels up to
+/// [`OLDEST_SUPPORTED`](Self::OLDEST_SUPPORTED) wait only for a majority.
 ///
 /// # Invariants
 /// - The cluster's level never falls.
@@ -36,6 +36,10 @@ impl FeatureLevel {
     /// Consensus refuses a planned disruption while another one is under way. A cluster can follow a
     /// source.
     pub const OPERATIONS: Self = Self(4);
+
+    /// No agent of this version works beside one that lacks this level. Only the state machine knows the
+    /// lower ones, to replay what earlier releases have stored.
+    pub const OLDEST_SUPPORTED: Self = Self::OPERATIONS;
 
     /// The newest level that this version knows.
     pub const NEWEST: Self = Self::OPERATIONS;

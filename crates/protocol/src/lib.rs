@@ -18,6 +18,7 @@ mod ids;
 mod leader_step;
 mod lease;
 mod member_step;
+mod observed;
 mod operations;
 mod patience;
 mod problem;
@@ -59,6 +60,7 @@ pub use ids::{BadNodeName, Epoch, NodeName, Position};
 pub use leader_step::{LeaderProgress, LeaderStep, leader_step};
 pub use lease::Lease;
 pub use member_step::{Machines, MemberStep, votes_for};
+pub use observed::ObservedCluster;
 pub use operations::{
     AuthorityRotation, Disruption, DisruptionPermit, Obstacle, OperationKind, OperationStage,
     PlannedOperation, Readiness, UpgradeOrder, UpgradeStage, admit, admit_outside_stop, upgrade_order,
@@ -98,6 +100,6 @@ pub use state::{
 pub use successor::{awaits_proof, unproved_text};
 pub use sync::SyncRule;
 pub use time::Moment;
-pub use trouble::{NodeProblem, ProblemKind, TroubleCheck, TroubleEvent, TroubleSeverity, TroubleStep};
-pub use troubles::{ObservedCluster, TroubleMonitor, ending_troubles};
+pub use trouble::{TroubleCheck, TroubleEvent, TroubleSeverity, TroubleStep};
+pub use troubles::TroubleMonitor;
 pub use voter::{Grant, Voter, lease_for_holder, lease_for_voter};

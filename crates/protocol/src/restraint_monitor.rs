@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use crate::proposals::first_seen;
 use crate::report::is_streaming;
-use crate::{
-    ClusterState, DatabaseState, Epoch, FeatureLevel, Moment, NodeName, NodeReport, RestraintChange,
-};
+use crate::{ClusterState, DatabaseState, Epoch, Moment, NodeName, NodeReport, RestraintChange};
 
 /// Runs on the leader of consensus. A new leader only begins anew to measure how long the cluster is well.
 #[derive(Debug, Default)]
@@ -35,7 +33,7 @@ impl RestraintMonitor {
         if restraints.has_expired(wall_ms) {
             return Some(RestraintChange::Expire);
         }
-        if state.level < FeatureLevel::SPECIFICATION || wall_ms < restraints.excused_until_ms {
+        if wall_ms < restraints.excused_until_ms {
             return None;
         }
         let new: BTreeSet<NodeName> = fresh

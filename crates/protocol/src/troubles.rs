@@ -5,16 +5,16 @@ mod conditions;
 mod shared_links;
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub use self::conditions::ending_troubles;
-use self::conditions::{PresentTrouble, Problems, converted, is_unknown, present_troubles};
+use self::conditions::{PresentTrouble, is_unknown, present_troubles};
 use crate::command::{Change, Evidence};
-use crate::report::{NodeReport, ReceivedReport};
+use crate::report::NodeReport;
 use crate::state::{ClusterState, Trouble};
-use crate::trouble::{NodeProblem, TroubleCheck};
-use crate::{AlarmKind, FeatureLevel, Moment, NodeName, SlowPart, SlowVerdicts};
+use crate::trouble::TroubleCheck;
+use crate::{AlarmKind, Moment, NodeName};
+use crate::{ObservedCluster, SlowPart};
 
 /// The age from which a node without a new report counts as silent. Reports come five times a second.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(2);
@@ -35,17 +35,6 @@ const MAX_STEP: Duration = Duration::from_secs(5);
 /// The number of failed checks that the event of an alarm contains.
 const CHECKS_IN_EVENT: usize = 8;
 
-/// What is known about the nodes.
-#[derive(Clone, Debug, Default)]
-pub struct ObservedCluster {
-    /// The latest report of each node.
-    pub reports: BTreeMap<NodeName, ReceivedReport>,
-    /// The problems in these reports, unless [`TroubleMonitor::set_problems`] gets them.
-    pub problems: BTreeMap<NodeName, Vec<NodeProblem>>,
-    /// The members of the consensus group. A node outside has never joined, or was removed.
-    pub group: BTreeSet<NodeName>,
-}
-
 /// Finds the cluster's troubles. Runs on the leader of consensus, about once a second.
 ///
 /// A new leader begins with an empty memory. The troubles themselves are in the cluster's state, so the new
@@ -56,9 +45,6 @@ pub struct TroubleMonitor {
     seen: BTreeMap<String, Sighting>,
     /// When the last step was.
     stepped: Option<Moment>,
-    slow: SlowVerdicts,
-    parts: BTreeMap<NodeName, SlowPart>,
-    problems: Problems,
 }
 
 /// What the monitor remembers of a trouble.
@@ -79,16 +65,6 @@ impl Sighting {
 }
 
 impl TroubleMonitor {
-    /// Sets what is slow, for the next steps.
-    pub fn set_slow(&mut self, slow: SlowVerdicts) {
-        self.slow = slow;
-    }
-
-    /// Sets what the nodes report, and the [parts](crate::SlownessMonitor::parts) of the slow ones.
-    pub fn set_problems(&mut self, problems: Problems, parts: BTreeMap<NodeName, SlowPart>) {
-        (self.problems, self.parts) = (problems, parts);
-    }
-
     /// Returns the changes to propose next. `wall_ms` is the wall clock in milliseconds since the Unix epoch,
     /// for people to read. A change that is repeated, or that comes too late, is refused.
     pub fn step(
@@ -99,17 +75,9 @@ impl TroubleMonitor {
         wall_ms: u64,
     ) -> Vec<Change> {
         let before = self.stepped.replace(now);
-        if state.level < FeatureLevel::TROUBLES {
-            return Vec::new();
-        }
-        let is_fresh = |(name, r): &(&NodeName, &ReceivedReport)| {
-            state.members.contains_key(*name) && now.since(r.at) < MAX_REPORT_AGE
-        };
-        let fresh: BTreeMap<NodeName, &NodeReport> =
-            cluster.reports.iter().filter(is_fresh).map(|(name, r)| (name.clone(), &r.report)).collect();
-        let problems = converted(cluster.problems.clone()).into_iter().chain(self.problems.clone()).collect();
-        let mut present = present_troubles(state, &cluster.group, &problems, &fresh, &self.slow);
-        for (node, part) in &self.parts {
+        let fresh = cluster.fresh_reports(state, now, MAX_REPORT_AGE);
+        let mut present = present_troubles(state, &cluster.group, &cluster.problems, &fresh, &cluster.slow);
+        for (node, part) in &cluster.slow_parts {
             present.entry(AlarmKind::Slow.id_for(node)).and_modify(|slow| slow.part = Some(*part));
         }
         shared_links::merge_links(state, &mut present);

@@ -29,6 +29,9 @@ pub enum CallRefused {
     /// The node has tried, and failed.
     #[error("failed: {0}")]
     Failed(String),
+    /// The caller's certificate is revoked.
+    #[error("{}", crate::REVOKED)]
+    Revoked,
 }
 
 /// Why no connection to a peer could be made.

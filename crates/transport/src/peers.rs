@@ -438,6 +438,10 @@ fn bad_call(method: &str, reason: &dyn std::fmt::Display) -> CallError {
 fn refused(node: &NodeName, method: &str, body: &[u8]) -> CallError {
     let (node, method) = (node.clone(), method.to_owned());
     match serde_json::from_slice::<CallRefused>(body) {
+        // 0.3.0 sends and reads only this form.
+        Ok(CallRefused::NotAllowed(why)) if why == crate::REVOKED => {
+            CallError::Refused { node, method, refusal: CallRefused::Revoked }
+        }
         Ok(refusal) => CallError::Refused { node, method, refusal },
         Err(e) => CallError::BadResponse { node, method, source: e.into() },
     }

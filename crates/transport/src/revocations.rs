@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use tokio::sync::watch;
 use trine_protocol::NodeName;
 
-/// What a node is told that calls with a revoked certificate.
+/// What a node is told that calls with a revoked certificate. 0.3.0 compares these words, so they must stay.
 pub const REVOKED: &str = "this machine was removed from the cluster or replaced, and its certificate is \
-    revoked. Disable its agent. To use the machine again, empty the node directory, and see `trine node add`";
+    revoked. Disable its agent. To use the machine again, empty the node's folder, and see `trine node add`";
 
 /// For each name, the time of issue before which certificates are refused, in milliseconds since the Unix
 /// epoch. Clones share their content.

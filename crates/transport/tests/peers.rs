@@ -173,7 +173,7 @@ async fn a_revoked_certificate_is_refused_on_open_connections_too() {
     stream.read_exact(&mut [0; "n2 elsewhere\n".len()]).await.unwrap();
 
     n1.revocations().set([(name("n2"), 2)].into());
-    assert!(matches!(who(&old, &to).await.unwrap_err().refusal(), Some(CallRefused::NotAllowed(_))));
+    assert_eq!(who(&old, &to).await.unwrap_err().refusal(), Some(&CallRefused::Revoked));
     let _ = stream.write_all(b"x").await;
     let _ = stream.flush().await;
     assert!(stream.read_u8().await.is_err());

@@ -42,10 +42,9 @@ impl ModelCluster {
             assert!(matches!(outcome, ApplyOutcome::Applied(_)), "{outcome:?}");
             state.clone()
         };
-        let created = apply(create);
-        for change in self.revision() {
-            apply(change);
-        }
+        apply(create);
+        let created = apply(Change::RaiseLevel { level: FeatureLevel::NEWEST });
+        self.revision().map(&mut apply);
         let (zero, first) = (Epoch::ZERO, Epoch(FIRST_EPOCH.into()));
         apply(begin_epoch(zero, first, false, None));
         let standbys = self.names[1..].iter().cloned().collect();
@@ -340,7 +339,7 @@ impl ModelCluster {
             },
             proof: self.proof(report.trust),
             is_clone: report.trust.is_clone,
-            level: FeatureLevel::default(),
+            level: FeatureLevel::NEWEST,
         }
     }
 }

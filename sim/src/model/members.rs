@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use trine_protocol::{Change, FeatureLevel, Member, MemberStep, NodeName, RolloutStep, SpecificationEdit};
+use trine_protocol::{Change, Member, MemberStep, NodeName, RolloutStep, SpecificationEdit};
 
 use super::{ModelCluster, State};
 
@@ -16,12 +16,11 @@ impl ModelCluster {
         self.node_ids().map(|i| (self.names[i].clone(), member(votes(i)))).collect()
     }
 
-    /// Returns the changes that ask for the wanted members.
-    pub(super) fn revision(&self) -> Vec<Change> {
-        let Some((_, wanted)) = self.scope.voters else { return Vec::new() };
+    /// Returns the change that asks for the wanted members.
+    pub(super) fn revision(&self) -> Option<Change> {
+        let (_, wanted) = self.scope.voters?;
         let members = Some(self.named(wanted).into_iter().map(|name| (name, member(true))).collect());
-        let edit = SpecificationEdit { members, ..SpecificationEdit::default() };
-        vec![Change::RaiseLevel { level: FeatureLevel::SPECIFICATION }, Change::Revise(edit)]
+        Some(Change::Revise(SpecificationEdit { members, ..SpecificationEdit::default() }))
     }
 
     pub(super) fn set_voters(&self, s: &mut State) -> bool {

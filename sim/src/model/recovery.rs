@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use trine_protocol::{
     ClusterSettings, Controller, CopyState, DatabaseState, Epoch, FeatureLevel, Moment, NodeName, NodeReport,
-    ReceivedReport, Seal, ServiceReport,
+    ObservedCluster, ReceivedReport, Seal, ServiceReport,
 };
 
 use super::state::{Db, epoch_u8};
@@ -104,10 +104,11 @@ impl ModelCluster {
         let mut service = ServiceReport::default();
         service.no_log.extend(closed.map(|i| self.names[i].clone()));
         let others = here.iter().filter(|i| Some(**i) != closed);
-        controller.set_services(others.map(|i| (self.names[*i].clone(), service.clone())).collect());
+        let services = others.map(|i| (self.names[*i].clone(), service.clone())).collect();
+        let cluster = ObservedCluster { reports, services, ..ObservedCluster::default() };
         // An alarm allows a rebuild instead of a rewind. With atomic rewinds, the cluster must not need this.
         let drops_alarms = self.scope.atomic_rewind || self.has_mutant(Mutant::NoRebuildWhenStuck);
-        for change in controller.step(s.latest(), &reports, now) {
+        for change in controller.step(s.latest(), &cluster, now) {
             let raised = matches!(&change, trine_protocol::Change::RaiseAlarm { .. });
             if !(raised && drops_alarms) {
                 self.commit_change(s, change);
@@ -196,7 +197,7 @@ impl ModelCluster {
             acknowledged: trine_protocol::Position::default(),
             proof: trine_protocol::Proof::Proved,
             is_clone: false,
-            level: FeatureLevel::default(),
+            level: FeatureLevel::NEWEST,
         })
     }
 

@@ -32,8 +32,9 @@ pub(crate) async fn watch_disks(node: Arc<Failover>) {
                 Ok(()) => return restart(&node, "its disks are there"),
                 Err(problem) => node.disks.missing.send_replace(Some(Arc::new(problem))),
             };
-        } else if is_flat && node.state().level >= FeatureLevel::SPECIFICATION {
-            // No earlier version can run here any more. An obstacle is reported when a copy is needed.
+        } else if is_flat && node.state().level >= FeatureLevel::OLDEST_SUPPORTED {
+            // No version that needs the flat layout can run here any more. An obstacle is reported when a copy
+            // is needed.
             is_flat = false;
             let _ =
                 Blocking::Threads.run(move || NodeDisk::of(&config, DiskRole::Data).order_nesting()).await;

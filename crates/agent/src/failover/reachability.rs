@@ -200,13 +200,9 @@ pub(crate) async fn check_paths_now(node: &Failover, to: &NodeName, limit: Durat
 }
 
 async fn probe(node: &Failover, to: &NodeName) -> io::Result<()> {
-    // An older version would log each probe as an error.
-    if node.cluster_view.borrow().reports.get(to).is_some_and(|report| report.service.is_none()) {
-        return Ok(());
-    }
     let preface = BTreeMap::from([(PROBE_KEY, PROBE_BYTES)]);
     let mut stream = node.peers.open_stream(to, &preface).await.map_err(io::Error::other)?;
-    // An older version closes the stream, which is an answer too. Only silence fails.
+    // A closed stream is an answer too. Only silence fails.
     let mut bytes = vec![0; PROBE_BYTES];
     if stream.write_all(&bytes).await.is_ok() && stream.flush().await.is_ok() {
         let _ = stream.read_exact(&mut bytes).await;
@@ -317,9 +313,7 @@ async fn ask_voters(node: &Failover, state: &ClusterState) -> BTreeMap<NodeName,
             answer = node.peers.call(voter, "node/outlook", &(), limit) => answer,
             () = blocked => return None,
         };
-        // An older version refuses the call.
-        let outlook = answer.map_or_else(|error| error.refusal().map(|_| Outlook::default()), Some)?;
-        Some((voter.clone(), outlook))
+        Some((voter.clone(), answer.ok()?))
     };
     join_all(state.voters().map(ask)).await.into_iter().flatten().collect()
 }

@@ -63,7 +63,6 @@ pub(crate) async fn read_positions(
     may_seal: bool,
 ) -> Result<MissingPositions, ApiError> {
     let (mut pending, mut missing) = (None, MissingPositions::default());
-    // An earlier version would ignore an argument, and seal.
     let method = if may_seal { "node/read-position" } else { "node/show-position" };
     for (name, position) in survivors.iter_mut().filter(|(name, _)| to.is_none_or(|to| to == *name)) {
         let answer = if name == node.me() {
@@ -79,7 +78,7 @@ pub(crate) async fn read_positions(
                 *position = None;
                 missing.reasons.push(format!("{name}: {why}"));
             }
-            // An earlier version does not know the call. Its node may have the most data all the same.
+            // A node that does not answer may have the most data all the same.
             Err(_) if !may_seal && position.is_none() => missing.unread = Some(name.clone()),
             Err(error) => tracing::debug!(node = %name, %error, "the node does not read its position"),
         }

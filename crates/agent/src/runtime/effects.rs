@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use trine_protocol::{Change, ClusterState, Epoch, FeatureLevel, NodeName, Position, Replacement};
+use trine_protocol::{Change, ClusterState, Epoch, NodeName, Position, Replacement};
 use trine_store::SiteAccess;
 
 use super::node::Node;
@@ -26,11 +26,10 @@ pub(super) fn driver(node: &Arc<Node>) -> Driver {
 #[async_trait]
 impl Effects for Node {
     fn look(&self) -> Situation {
-        let replaces = self.claim.is_none() && self.state().level >= FeatureLevel::SPECIFICATION;
         let waiting = self.disks.waiting_nodes(self.clock.now());
         Situation {
             view: self.failover.reports.fresh(),
-            policy: replaces.then(|| self.config().replace.policy),
+            policy: self.claim.is_none().then(|| self.config().replace.policy),
             without_state: waiting.into_iter().filter_map(|problem| problem.other).collect(),
             next_second: self.ticks.next(Duration::from_secs(1)),
         }

@@ -409,11 +409,12 @@ async fn start_on(
             None => Ok(()),
         },
         () = shutdown.cancelled() => Ok(()),
-        Ok(ended) = membership.wait_for(|m| matches!(m, Membership::Replaced | Membership::Failed(_))) => {
-            Err(if raft.has_gone_back() {
-                AgentError::Restart(RestartReason::Superseded)
-            } else {
-                AgentError::MembershipLost(ended.clone())
+        name = unsupported_node(&node) => Err(AgentError::UnsupportedPeer(name)),
+        Ok(ended) = membership.wait_for(Membership::is_over) => {
+            Err(match &*ended {
+                _ if raft.has_gone_back() => AgentError::Restart(RestartReason::Superseded),
+                Membership::Revoked => AgentError::Revoked,
+                ended => AgentError::MembershipLost(ended.clone()),
             })
         }
         Some(ended) = tasks.join_next() => Err(task_ended(ended)),
@@ -432,6 +433,19 @@ async fn start_on(
         }
     }
     ended
+}
+
+/// Waits until a node reports a release beside which this agent must not run.
+async fn unsupported_node(node: &Node) -> trine_protocol::NodeName {
+    let mut views = node.cluster_view.subscribe();
+    loop {
+        let state = node.state();
+        if let Some(name) = views.borrow_and_update().unsupported_node(&state) {
+            return name;
+        }
+        // `node` has the sender.
+        let _ = views.changed().await;
+    }
 }
 
 /// Replaces the threads that hang because of a defect in the code for clients or in that for the API.

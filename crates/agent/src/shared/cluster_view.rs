@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
 use trine_platform::Clock;
 use trine_protocol::{
-    ClusterState, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem, Readiness,
+    ClusterState, FeatureLevel, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem, Readiness,
     ReplacementReports, RolloutReport, ServiceReport, next_step,
 };
 
@@ -44,17 +44,12 @@ pub(crate) struct FullReport {
     /// All problems that the node knows, for the cluster's troubles.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) problems: Vec<Problem>,
-    /// The fingerprint of the node's `[autoscaling]`. 0: the node has no such table. `None`: the node runs an
-    /// older version, which does not say. Only release 33c4ff34 reads this.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) autoscaling: Option<u64>,
-    /// `None`: the node runs an older version, which answers no probes of its peer port either.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) service: Option<ServiceReport>,
+    #[serde(default)]
+    pub(crate) service: ServiceReport,
     /// Only in a cluster with a source or a second site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) site: Option<trine_protocol::SiteReport>,
-    /// `None`: the node runs an older version, which keeps no proof of its copy.
+    /// `None`: the node runs 0.3.0, which keeps no proof of its copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) comparisons: Option<ComparisonReport>,
 }
@@ -84,6 +79,15 @@ impl ClusterView {
     /// Whether the reports of this view still count.
     pub(crate) fn is_recent(&self, clock: &dyn Clock) -> bool {
         self.at.is_some_and(|at| clock.now().since(at) < clock.patient(MAX_REPORT_AGE))
+    }
+
+    /// Returns a node whose release is so old that this agent must end. A single node that was forgotten in
+    /// an upgrade does not count, or its return would stop the cluster.
+    pub(crate) fn unsupported_node(&self, state: &ClusterState) -> Option<NodeName> {
+        let is_old = |name: &&NodeName| self.reports.get(*name).is_some_and(|r| r.status.is_unsupported());
+        let is_outvoted = state.voters().filter(is_old).count() < state.majority();
+        let is_upgraded = is_outvoted && state.level >= FeatureLevel::OLDEST_SUPPORTED;
+        state.members.keys().find(is_old).filter(|_| !is_upgraded).cloned()
     }
 
     /// The next step of the rollout, according to these reports.
@@ -124,4 +128,29 @@ pub(crate) struct ComparisonReport {
     pub(crate) verdicts: BTreeMap<NodeName, ProofRecord>,
     /// From a primary: the last request for a rebuild that need not wait for a comparison any more.
     pub(crate) checked_request: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::report::own_report;
+    use crate::testing::{TestNode, name};
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_release_ends_the_agent_unless_it_is_a_minority_in_an_upgraded_cluster() {
+        let t = TestNode::new("n1").await;
+        let unsupported = |level, versions: &[&str]| {
+            let mut view = ClusterView::default();
+            for (node, version) in ["n2", "n3"].into_iter().zip(versions) {
+                let report = view.reports.entry(name(node)).or_insert(own_report(&t.node));
+                report.status.agent_version = Some((*version).to_owned());
+            }
+            let state = ClusterState { level: FeatureLevel(level), ..(*t.node.state()).clone() };
+            view.unsupported_node(&state)
+        };
+        assert_eq!(unsupported(3, &["0.3.0", "0.3.0"]), None);
+        assert_eq!(unsupported(3, &["0.3.0", "0.2.0"]), Some(name("n3")));
+        assert_eq!(unsupported(4, &["0.2.0", "0.2.0"]), Some(name("n2")));
+        assert_eq!(unsupported(4, &["0.3.0", "0.2.0"]), None);
+    }
 }

@@ -88,7 +88,7 @@ impl ReportStore {
 
     pub(crate) fn services(&self) -> BTreeMap<NodeName, ServiceReport> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        reports.iter().filter_map(|(n, (a, _))| Some((n.clone(), a.service.clone()?))).collect()
+        reports.iter().map(|(n, (a, _))| (n.clone(), a.service.clone())).collect()
     }
 
     pub(crate) fn problems(&self) -> BTreeMap<NodeName, Vec<Problem>> {

@@ -186,7 +186,7 @@ pub(crate) struct ShipAnswer {
     #[serde(default)]
     pub(crate) verified_ms: Option<u64>,
     pub(crate) is_backing_up: bool,
-    /// The node's settings that must be the same on all nodes. Empty: the node runs an older version.
+    /// The node's settings that must be the same on all nodes.
     #[serde(default)]
     pub(crate) settings: BTreeMap<String, String>,
 }

@@ -151,7 +151,7 @@ impl Core {
     pub(crate) fn services(&self) -> BTreeMap<NodeName, ServiceReport> {
         let own = (self.me().clone(), self.strain.report(self.clock.now()));
         let view = self.cluster_view.borrow();
-        let others = view.reports.iter().filter_map(|(name, r)| Some((name.clone(), r.service.clone()?)));
+        let others = view.reports.iter().map(|(name, r)| (name.clone(), r.service.clone()));
         self.strain.complete(others.chain([own]).collect())
     }
 
@@ -167,7 +167,7 @@ impl Core {
         }
         let known = self.reports_of_others(&state).await;
         let others =
-            known.as_ref().map(|all| all.iter().map(|(name, r)| (name, &r.report, r.service.as_ref())));
+            known.as_ref().map(|all| all.iter().map(|(name, r)| (name, &r.report, Some(&r.service))));
         patience.gives_up(&state, self.me(), (waited, usual), others)
     }
 

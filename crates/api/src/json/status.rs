@@ -254,6 +254,14 @@ pub struct NodeStatus {
     pub slow: Option<SlowPart>,
 }
 
+impl NodeStatus {
+    /// Returns `true` if the node runs a release from which there is no rolling upgrade to this version.
+    #[must_use]
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self.agent_version.as_deref(), Some("0.1.0" | "0.2.0"))
+    }
+}
+
 fn default_true() -> bool {
     true
 }

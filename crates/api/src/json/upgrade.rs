@@ -7,13 +7,9 @@ use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 pub use trine_protocol::{UpgradeOrder, UpgradeStage};
 
-/// What to do with a cluster whose agents can't restart by themselves.
-pub const UPGRADE_BY_HAND: &str = "\
-    this cluster is below feature level 3, so upgrade every node first, by hand:\n  \
-    1. Install the new trine on every node.\n  \
-    2. On one standby after the other: `systemctl restart trine`, then `trine status` until healthy.\n  \
-    3. Run `trine switchover`, and restart the former primary in the same way.\n\
-    In a local cluster, a restart is `trine local kill-node NODE` and `trine local start-node NODE --wait`";
+/// What to do with a cluster that has an [unsupported](crate::NodeStatus::is_unsupported) node.
+pub const UPGRADE_STEPS: &str = "A rolling upgrade to this version must begin at 0.3.0. Either upgrade every \
+    node to 0.3.0 first, or stop all agents, install this version on every node, and start them again";
 
 /// A request about an upgrade. It names no program: the nodes use what is installed on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

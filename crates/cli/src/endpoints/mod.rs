@@ -44,7 +44,6 @@ pub(crate) async fn endpoints(args: &EndpointsArgs) -> CliResult {
             let down = nodes.filter(|node| node.state == NodeState::Unreachable).map(|node| node.address);
             print_for(driver, args, &uris, &down.collect::<Vec<_>>())?;
         }
-        // Earlier agents don't send the URIs for libpq.
         None if args.target.json => print::json(&ClientAccess::new(uris, health_port)),
         None => print_all(&uris),
     }

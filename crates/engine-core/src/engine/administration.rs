@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use async_trait::async_trait;
 use trine_protocol::{ApplicationChange, Applications, UserRight};
 
-use crate::{Credentials, DatabaseSettings, EngineError, Finding, PendingRestart};
+use crate::MisplacedAccounts;
+use crate::{Credentials, DatabaseSettings, EngineError, PendingRestart};
 
 /// Changes the passwords and certificates that trine has issued. Only the rotation has it.
 #[async_trait]
@@ -103,5 +104,5 @@ pub trait Accounts: Send + Sync {
     ///
     /// # Errors
     /// The database does not answer.
-    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<Vec<Finding>, EngineError>;
+    async fn misplaced_accounts(&self, keeps_hosts: bool) -> Result<MisplacedAccounts, EngineError>;
 }

@@ -113,12 +113,10 @@ impl Mysql {
         let mut session = self.new_session().await.map_err(|e| e.chain())?;
         let mut result = Ok(());
         for table in self.find_missing_rows(&mut session).await.map_err(|e| e.chain())? {
-            let fetched = self.fetch_rows(primary, &table).await;
-            self.running().memory.has_old_primary = matches!(fetched, Ok(Fetched::NotUnderstood));
-            match fetched {
+            match self.fetch_rows(primary, &table).await {
                 Ok(Fetched::Rows) => {}
                 Ok(Fetched::Nothing) => result = Err(format!("it does not have the rows of {table}")),
-                Ok(Fetched::Unreachable | Fetched::NotUnderstood) => return Err("it does not answer".into()),
+                Ok(Fetched::Unreachable) => return Err("it does not answer".into()),
                 Err(error) => result = Err(format!("{table}: {}", without_values(&error.chain()))),
             }
         }
@@ -193,13 +191,8 @@ impl Mysql {
         let missing = memory.missing.unwrap_or_default();
         seen.lacks_rows = self.may_lack_rows();
         if !missing.is_empty() && seen.role == Some(Role::Standby) {
-            let text = format!("waits for the rows of MEMORY tables: {}", listed(&missing));
-            if memory.has_old_primary {
-                // An alarm would hold up the upgrade that ends this state.
-                seen.notices.push(format!("{} {text}. Upgrade trine on the primary", self.config.me));
-            } else {
-                seen.alarm.get_or_insert(format!("its database {text}"));
-            }
+            let text = format!("its database waits for the rows of MEMORY tables: {}", listed(&missing));
+            seen.alarm.get_or_insert(text);
         }
     }
 }

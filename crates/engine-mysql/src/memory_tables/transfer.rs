@@ -36,8 +36,6 @@ pub(super) enum Fetched {
     /// The donor does not have the rows.
     Nothing,
     Unreachable,
-    /// The donor has closed the stream without a word, as older releases do.
-    NotUnderstood,
 }
 
 /// A stream of lines of JSON.
@@ -158,12 +156,7 @@ impl Mysql {
             return Ok(Fetched::Unreachable);
         };
         let mut peer = Peer { node, stream: BufReader::new(stream) };
-        match peer.receive::<()>(STEP_TIMEOUT).await {
-            Err(EngineError::Peer { source, .. }) if source.kind() != io::ErrorKind::TimedOut => {
-                return Ok(Fetched::NotUnderstood);
-            }
-            other => other?,
-        }
+        peer.receive::<()>(STEP_TIMEOUT).await?;
         peer.send(&(table, self.log_end(session).await?.number)).await?;
         let Some(near) = peer.receive(STEP_TIMEOUT * 2).await? else { return Ok(Fetched::Nothing) };
         self.reach(session, near).await?;

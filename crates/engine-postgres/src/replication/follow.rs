@@ -266,7 +266,7 @@ pub fn is_log_missing(error: &str) -> bool {
 }
 
 /// Decides what an error of the WAL receiver means. `log_start` is that of the upstream's [`EpochHistory`].
-/// An agent of an earlier version does not send it.
+/// It is missing if the primary's files do not show it.
 fn classify_error(error: String, log_start: Option<u64>) -> FollowOutcome {
     if has_diverged(&error) {
         FollowOutcome::Diverged(error)
@@ -319,9 +319,8 @@ mod tests {
         assert!(last_receiver_error(ahead).unwrap().starts_with("new timeline 7"));
     }
 
-    /// While a cluster is upgraded, the primary's agent may still have the earlier version.
     #[test]
-    fn a_standby_that_needs_removed_log_gets_a_new_copy_also_from_an_earlier_version() {
+    fn a_standby_that_needs_removed_log_gets_a_new_copy_also_without_the_start_of_the_log() {
         for text in [
             "requested WAL segment 01 has already been removed",
             "could not start WAL streaming: ERROR:  can no longer access replication slot \"trine_n2\"",

@@ -1,4 +1,4 @@
-//! Converts problems for the released types, and for nodes that run a release.
+//! The forms in which releases store and send problems.
 //!
 //! Releases have put some meanings into sentences. These words are therefore stored forms: this version
 //! writes them for older nodes, and reads them where the data is missing. No other file may read them.
@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::{AlarmKind, Problem};
-use crate::{NodeProblem, ProblemKind, SlowPart};
+use crate::{NodeName, SlowPart};
 
 /// How the text of the alarm `no-primary` begins while nodes are missing.
 pub const NO_SAFE_ELECTION: &str = "no primary can be elected safely";
@@ -49,47 +49,27 @@ pub(crate) fn slow_part(text: &str) -> Option<SlowPart> {
     SlowPart::ALL.into_iter().find(|part| without_node(text).starts_with(part.headline()))
 }
 
-macro_rules! same_names {
-    ($($kind:ident)*) => { &[$((ProblemKind::$kind, AlarmKind::$kind)),*] };
-}
-
-/// To a release, each further kind is [`ProblemKind::Other`].
-const KINDS: &[(ProblemKind, AlarmKind)] = same_names! {
-    GoalFails CannotLead Database ReplayStuck NotReady Unwell DiskMissing DiskSpace Lag Link MemberLists
-    Settings CopiesDiffer Notifications Rollout Replacement DnsUpdate WriterEndpoint Disk Store Replicas
-    Autoscaling CertificateExpiry CertificateExpiryClose CertificateFiles
-};
-
-/// A problem in a report. A release ignores the id, and sends none.
+/// A problem in a report.
 #[derive(Serialize, Deserialize)]
 pub(super) struct SentProblem {
-    #[serde(flatten)]
-    released: NodeProblem,
-    id: Option<String>,
+    /// 0.3.0 requires this key, but reads the id.
+    #[serde(default)]
+    kind: String,
+    #[serde(default)]
+    id: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    other: Option<NodeName>,
+    text: String,
 }
 
 impl From<Problem> for SentProblem {
-    fn from(Problem { kind: new, other, text }: Problem) -> Self {
-        let kind = KINDS.iter().find(|(_, kind)| *kind == new).map_or(ProblemKind::Other, |(old, _)| *old);
-        Self { released: NodeProblem { kind, other, text }, id: Some(new.facts().id.to_owned()) }
+    fn from(Problem { kind, other, text }: Problem) -> Self {
+        Self { kind: "other".to_owned(), id: kind.facts().id.to_owned(), other, text }
     }
 }
 
 impl From<SentProblem> for Problem {
-    fn from(SentProblem { released, id }: SentProblem) -> Self {
-        let problem = Self::from(released);
-        Self { kind: id.as_deref().map_or(problem.kind, AlarmKind::of), ..problem }
-    }
-}
-
-impl From<NodeProblem> for Problem {
-    fn from(NodeProblem { kind, other, text }: NodeProblem) -> Self {
-        let kind = match KINDS.iter().find(|(old, _)| *old == kind) {
-            Some((_, kind)) => *kind,
-            None if text.starts_with(NodeProblem::EXPOSED_ACCOUNTS) => AlarmKind::ExposedAccounts,
-            None if text.starts_with(NodeProblem::TWO_WRITERS) => AlarmKind::TwoWriters,
-            None => AlarmKind::Other,
-        };
-        Self { kind, other, text }
+    fn from(SentProblem { id, other, text, .. }: SentProblem) -> Self {
+        Self { kind: AlarmKind::of(&id), other, text }
     }
 }

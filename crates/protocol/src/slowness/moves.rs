@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{CERTAIN, SUSPECT, SlownessMonitor};
 use crate::successor::switchover_target;
-use crate::{ClusterState, Disruption, FeatureLevel, NodeName, NodeReport, Readiness, admit};
+use crate::{ClusterState, Disruption, NodeName, NodeReport, Readiness, admit};
 
 /// If the successor is slow within this time, the slowness has come along with the clients.
 const TRIAL_MS: u64 = 120_000;
@@ -26,9 +26,6 @@ impl SlownessMonitor {
     ) -> Result<Option<NodeName>, String> {
         let Some(led) = state.leadership().filter(|_| state.is_open()) else { return Ok(None) };
         let Some(trouble) = state.slow_trouble(&led.primary) else { return Ok(None) };
-        if state.level < FeatureLevel::SPECIFICATION {
-            return Err("upgrade every node first".to_owned());
-        }
         if state.request.as_ref().is_some_and(|(_, request)| request.changes_primary()) {
             return Ok(None);
         }

@@ -9,7 +9,7 @@ use crate::goal::{SyncSetting, sync_setting};
 use crate::problem::{AlarmKind, NO_PRIMARY, NOT_OPEN, Problem, Scope, TOO_FEW_STANDBYS};
 use crate::report::{CopyState, NodeReport, is_streaming};
 use crate::state::{ClusterState, cut_text};
-use crate::trouble::{NodeProblem, TroubleSeverity};
+use crate::trouble::TroubleSeverity;
 use crate::{LateWrites, NodeName, Record as _, Site, SiteStage, SlowPart, SlowVerdicts};
 
 /// The delay of the alarm about a link that is only slow. Peaks of load are shorter.
@@ -113,20 +113,6 @@ impl ClusterState {
         };
         self.troubles.keys().filter(is_away).cloned().collect()
     }
-}
-
-/// [`ClusterState::ending`] for problems in the form that releases know.
-#[must_use]
-pub fn ending_troubles(
-    state: &ClusterState,
-    fresh: &BTreeMap<NodeName, &NodeReport>,
-    problems: BTreeMap<NodeName, Vec<NodeProblem>>,
-) -> BTreeSet<String> {
-    state.ending(fresh, &converted(problems))
-}
-
-pub(super) fn converted(all: BTreeMap<NodeName, Vec<NodeProblem>>) -> Problems {
-    all.into_iter().map(|(node, own)| (node, own.into_iter().map(Problem::from).collect())).collect()
 }
 
 /// Returns `true` if the reports can't say whether this trouble is over: a node that the trouble names is

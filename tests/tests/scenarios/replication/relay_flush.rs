@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
-use trine_tests::cluster::{TestDatabase, trine_binary};
+use trine_tests::cluster::TestDatabase;
 use trine_tests::disks::DiskKind;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::namespace::run;
 use trine_tests::process::Process;
 use trine_tests::{Cluster, Options, Writer, WriterOptions, checks, on_both, scenario_on, wait_until};
-
-use crate::upgrades::releases::{SECOND, created_by};
 
 const SOON: Duration = Duration::from_secs(60);
 const STANDBYS: [&str; 2] = ["n2", "n3"];
@@ -186,25 +184,4 @@ fn a_failed_flush_acknowledges_nothing_and_a_skipped_one_loses_rows(database: Te
         ensure!(rows_lost_in_a_power_cut(cluster, false)? > 0, "the power cut proves nothing");
         Ok(())
     });
-}
-
-/// The primary and one standby are the release's, and the other standby is new.
-#[test]
-fn a_mixed_cluster_loses_nothing() -> Result<()> {
-    let options =
-        Options { version: created_by(SECOND)?.version, disks: with_disks().disks, ..Options::network() };
-    scenario_on(TestDatabase::Mariadb, "flush-mixed", options, |s| {
-        let cluster = &s.cluster;
-        restart_with(cluster, "n2", &trine_binary()?)?;
-        // Only the release's standbys can pass the barrier of this epoch.
-        cluster.trine_ok(&["switchover", "--to", "n2"])?;
-        cluster.wait_healthy()?;
-        for (node, setting) in [("n2", "0"), ("n3", "1")] {
-            let read = || NodeSession::of(cluster, node)?.value("select @@sync_relay_log");
-            wait_until("the node's own way to flush", SOON, || Ok(read()? == setting))?;
-        }
-        ensure!(rows_lost_in_a_power_cut(cluster, true)? == 0);
-        Ok(())
-    });
-    Ok(())
 }

@@ -22,12 +22,11 @@ use trine_volume::{DirectoryStorage, Volume, VolumeSettings};
 /// The release without feature levels. All of its nodes stop for an upgrade.
 const FIRST: &str = "7c52d83";
 
-/// The first release from which a cluster is upgraded node by node.
-pub(crate) const SECOND: &str = "33c4ff34";
+const SECOND: &str = "33c4ff34";
 
 const THIRD: &str = "27dc21af";
 
-/// The last release without strong reads.
+/// It has the feature level of the latest release, so no level keeps it out.
 const FOURTH: &str = "761889ee";
 
 pub(crate) const LATEST: &str = "bc26509f";
@@ -44,7 +43,7 @@ pub(crate) fn release(name: &str) -> Result<PathBuf> {
 }
 
 /// A local cluster that this release creates.
-pub(crate) fn created_by(name: &str) -> Result<Options> {
+fn created_by(name: &str) -> Result<Options> {
     Ok(Options { version: Some(release(name)?), ..Options::local() })
 }
 
@@ -197,8 +196,8 @@ fn postgres_of_the_first_release_opens_after_crashes() -> Result<()> {
     opens_after_crashes("first-crashes", TestDatabase::Postgres, "postgres")
 }
 
-/// Upgrades a local cluster of the release `from` node by node.
-fn roll(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Result<()> {
+/// Upgrades a local cluster of the release `from`.
+fn upgrade(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Result<()> {
     let (old, new) = (release(from)?, trine_binary()?);
     let restart = |node: &str, program: &Path| {
         cluster.kill_nodes(&[node])?;
@@ -206,32 +205,48 @@ fn roll(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Result
         cluster.wait_healthy()?;
         write()
     };
-    let levels = || -> Result<usize> {
-        Ok(cluster.events()?.iter().filter(|e| e.to_string().contains("uses feature level")).count())
-    };
-    let levels_before = levels()?;
     // `SECOND` tells no other node the times of the last commits. So these must be in the store before a
     // node that has just started takes over, or a restore can't tell when the writes began.
     write()?;
     wait_restorable(cluster)?;
     let standby = cluster.wait_healthy()?.standbys().remove(0);
-    restart(&standby, &new)?;
-    if from == SECOND {
-        let refusal =
-            local(cluster, &new, &["upgrade", "--yes"]).err().context("an upgrade below level 3")?;
-        ensure!(format!("{refusal:#}").contains("upgrade every node first"), "{refusal:#}");
+    if from == LATEST {
+        restart(&standby, &new)?;
+        // Two versions fail over together, and a node can go back.
+        fail_over(cluster, &write, |node| start(cluster, node, &old))?;
+        restart(&standby, &old)?;
+        return NODES.iter().try_for_each(|node| restart(node, &new));
     }
-    // Two versions fail over together, and a node can go back.
-    fail_over(cluster, &write, |node| start(cluster, node, &old))?;
-    restart(&standby, &old)?;
-    for node in NODES {
-        ensure!(levels()? == levels_before, "the level is raised before the last node is upgraded");
-        restart(node, &new)?;
+
+    // The command and a new agent both refuse a rolling upgrade, and the node can go back.
+    const STEPS: &str = "must begin at 0.3.0";
+    let refusal = local(cluster, &new, &["upgrade", "--yes"]).err().context("a rolling upgrade")?;
+    ensure!(format!("{refusal:#}").contains(STEPS), "{refusal:#}");
+    cluster.kill_nodes(&[&standby])?;
+    cluster.install(&standby, None);
+    let ended = cluster.run_agent(&standby)?;
+    let said = cluster.node(&standby).agent_log() + &String::from_utf8_lossy(&ended.stderr);
+    ensure!(ended.status.code() == Some(3) && said.contains(STEPS), "{ended:?}");
+    start(cluster, &standby, &old)?;
+    cluster.wait_healthy()?;
+
+    // All nodes stop, and one is missing at first.
+    wait_restorable(cluster)?;
+    cluster.kill_nodes(&NODES)?;
+    NODES.iter().filter(|node| **node != standby).try_for_each(|node| start(cluster, node, &new))?;
+    write()?;
+    wait_newest_level(cluster)?;
+    if from == FOURTH {
+        // A forgotten node does not stop the others.
+        start(cluster, &standby, &old)?;
+        cluster.wait_healthy()?;
+        return restart(&standby, &new);
     }
-    wait_newest_level(cluster)
+    start(cluster, &standby, &new)?;
+    cluster.wait_healthy().map(drop)
 }
 
-fn roll_postgres(from: &str) -> Result<()> {
+fn upgrade_postgres(from: &str) -> Result<()> {
     let store = TestStore::create("upgrade")?;
     scenario("upgrade", &store.options(created_by(from)?), |s| {
         // The base backup is complete, so the rows are only in the log.
@@ -243,7 +258,7 @@ fn roll_postgres(from: &str) -> Result<()> {
         };
         let before = state()?;
         let writer = s.writer()?;
-        roll(&s.cluster, from, || writer.wait_acked(20))?;
+        upgrade(&s.cluster, from, || writer.wait_acked(20))?;
         writer.stop()?;
         // The commands of `s.cluster` run the release's program.
         let new = Cluster::create("upgraded", &Options::local())?;
@@ -258,21 +273,21 @@ fn roll_postgres(from: &str) -> Result<()> {
 
 #[test]
 fn postgres_and_its_store_are_upgraded_node_by_node() -> Result<()> {
-    roll_postgres(LATEST)
+    upgrade_postgres(LATEST)
 }
 
 #[test]
-fn strong_reads_are_refused_beside_a_release_that_does_not_know_them() -> Result<()> {
-    scenario("upgrade-strong", &created_by(FOURTH)?, |s| {
+fn a_setting_is_refused_beside_a_release_that_does_not_know_it() -> Result<()> {
+    scenario("upgrade-setting", &created_by(LATEST)?, |s| {
         let (cluster, new) = (&s.cluster, trine_binary()?);
-        let set = |how| local(cluster, &new, &["set", "endpoint.reader_consistency=strong", how]);
+        let set = |how| local(cluster, &new, &["set", "engine.disposable_tables=[\"cache\"]", how]);
         let upgrade = |node: &str| {
             cluster.kill_nodes(&[node])?;
             start(cluster, node, &new)?;
             cluster.wait_healthy().map(drop)
         };
         upgrade("n1").and_then(|()| upgrade("n2"))?;
-        let refusal = set("--yes").err().context("strong reads beside an older node")?;
+        let refusal = set("--yes").err().context("a new setting beside an older node")?;
         ensure!(format!("{refusal:#}").contains("n3 rejects this"), "{refusal:#}");
         upgrade("n3")?;
         // The scenario's last checks run the release's program, which can't read this key.
@@ -283,10 +298,10 @@ fn strong_reads_are_refused_beside_a_release_that_does_not_know_them() -> Result
 
 #[test]
 fn a_volume_and_its_store_are_upgraded_node_by_node() -> Result<()> {
-    roll_volume(LATEST)
+    upgrade_volume(LATEST)
 }
 
-fn roll_volume(from: &str) -> Result<()> {
+fn upgrade_volume(from: &str) -> Result<()> {
     let ledger = |cluster: &Cluster| -> Result<RedisReply> {
         cluster.as_client(async |dsn| {
             RedisSession::connect(&dsn, WITHIN).await?.request(&["LRANGE", "ledger", "0", "-1"]).await
@@ -298,7 +313,7 @@ fn roll_volume(from: &str) -> Result<()> {
         s.clients()?.stop()?;
         let (time, values) = (wait_restorable(&s.cluster)?, ledger(&s.cluster)?);
         let clients = s.clients()?;
-        roll(&s.cluster, from, || clients.wait_acked(20))?;
+        upgrade(&s.cluster, from, || clients.wait_acked(20))?;
         clients.stop()?;
         let new = Cluster::create("v-upgraded", &Options::local().volume("redis"))?;
         store.json(&new, &["restore", "--to", &time, "--dir", &new.dir().to_string_lossy()])?;
@@ -353,23 +368,28 @@ fn the_commands_and_options_of_the_latest_release_remain() -> Result<()> {
 }
 
 #[test]
-fn postgres_of_the_second_release_is_upgraded_node_by_node() -> Result<()> {
-    roll_postgres(SECOND)
+fn postgres_of_the_second_release_stops_for_its_upgrade() -> Result<()> {
+    upgrade_postgres(SECOND)
 }
 
 #[test]
-fn a_volume_of_the_second_release_is_upgraded_node_by_node() -> Result<()> {
-    roll_volume(SECOND)
+fn a_volume_of_the_second_release_stops_for_its_upgrade() -> Result<()> {
+    upgrade_volume(SECOND)
 }
 
 #[test]
-fn postgres_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
-    roll_postgres(THIRD)
+fn postgres_of_the_third_release_stops_for_its_upgrade() -> Result<()> {
+    upgrade_postgres(THIRD)
 }
 
 #[test]
-fn a_volume_of_the_third_release_is_upgraded_node_by_node() -> Result<()> {
-    roll_volume(THIRD)
+fn a_volume_of_the_third_release_stops_for_its_upgrade() -> Result<()> {
+    upgrade_volume(THIRD)
+}
+
+#[test]
+fn postgres_of_the_fourth_release_stops_for_its_upgrade() -> Result<()> {
+    upgrade_postgres(FOURTH)
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::sleep;
-use trine_protocol::{ApplyOutcome, Controller, DatabaseState, FeatureLevel, NodeName, ReceivedReport};
+use trine_protocol::{ApplyOutcome, Controller, DatabaseState, NodeName, ObservedCluster, ReceivedReport};
 
 use crate::failover::Failover;
 use crate::features::upgrade;
@@ -39,16 +39,15 @@ pub(crate) async fn run_controller(node: Arc<Failover>) {
                 _ = leader.changed() => {}
             }
             let now_state = state.borrow_and_update().clone();
-            if now_state.level < FeatureLevel::NEWEST {
-                let consensus = node.consensus.status();
-                controller.set_group(consensus.voters.into_iter().chain(consensus.learners).collect());
-            }
-            controller.set_applying(node.reports.applying());
-            controller.set_services(node.strain.complete(node.reports.services()));
-            let reports = node.reports.received();
+            let cluster = ObservedCluster {
+                applying: node.reports.applying(),
+                services: node.strain.complete(node.reports.services()),
+                reports: node.reports.received(),
+                ..ObservedCluster::default()
+            };
             // While all is well, the node's own reports are the only timer that the controller needs.
-            pause = if is_all_well(&node, &reports) { MAX_REPORT_GAP } else { STEP_INTERVAL };
-            for change in controller.step(&now_state, &reports, node.clock.now()) {
+            pause = if is_all_well(&node, &cluster.reports) { MAX_REPORT_GAP } else { STEP_INTERVAL };
+            for change in controller.step(&now_state, &cluster, node.clock.now()) {
                 if upgrade::is_alarm_of_upgrade(&now_state, &change) {
                     continue;
                 }

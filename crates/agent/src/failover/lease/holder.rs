@@ -39,9 +39,6 @@ const MAX_PENDING_REQUESTS: usize = 4;
 #[derive(Default)]
 struct Requests {
     pending: usize,
-    /// Whether the voter is known to wait for a grown lease after it has lost its disk. Older versions do
-    /// not.
-    may_grow: bool,
     /// The grown length that the voter has granted, and so has on its disk.
     granted: Duration,
     is_growing: bool,
@@ -53,7 +50,7 @@ impl Requests {
     fn next(&mut self, usual: Duration, wanted: Duration) -> Vec<(Duration, bool)> {
         self.granted = self.granted.min(wanted).max(usual);
         let renews = self.pending < MAX_PENDING_REQUESTS;
-        let grows = self.may_grow && !self.is_growing && wanted > self.granted;
+        let grows = !self.is_growing && wanted > self.granted;
         self.pending += usize::from(renews);
         self.is_growing |= grows;
         renews.then_some((self.granted, false)).into_iter().chain(grows.then_some((wanted, true))).collect()
@@ -121,7 +118,6 @@ async fn renew_epoch(node: &Arc<Failover>, epoch: Epoch) {
                     announce_growth(node, wanted, std::mem::replace(&mut longest, wanted) == usual);
                 }
                 for (voter, requests) in &mut voters {
-                    requests.may_grow |= services.contains_key(voter);
                     for (length, grows) in requests.next(usual, wanted) {
                         // All requests of one heartbeat have the same send time, so that only one of the
                         // answers moves the deadline.

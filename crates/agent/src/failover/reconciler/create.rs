@@ -57,13 +57,11 @@ fn next_change(node: &Failover, state: &ClusterState, inherited: &NodeSpecificat
     if state.members.is_empty() {
         return Some(create_cluster_change(node));
     }
+    if state.level < FeatureLevel::OLDEST_SUPPORTED {
+        return Some(Change::RaiseLevel { level: FeatureLevel::OLDEST_SUPPORTED });
+    }
     if *inherited == NodeSpecification::default() || !state.specification.is_unused() {
         return None;
-    }
-    // The controller would wait for an open epoch. But no older version can run what is inherited.
-    let level = node.site().map_or(FeatureLevel::SPECIFICATION, |_| FeatureLevel::OPERATIONS);
-    if state.level < level {
-        return Some(Change::RaiseLevel { level });
     }
     let set = |all: &Values| all.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
     Some(Change::Revise(SpecificationEdit {

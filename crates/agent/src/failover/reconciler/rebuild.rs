@@ -46,10 +46,8 @@ pub(crate) fn replace_damaged_copy(node: &Arc<Failover>) {
 fn give_up_copy(node: &Arc<Failover>, _: &DisruptionPermit, state: &ClusterState, damage: &str) {
     let view = node.cluster_view.borrow().clone();
     let is_good = |name: &NodeName| {
-        view.recent_report(&*node.clock, name).is_some_and(|other| {
-            other.status.state == NodeState::Running
-                && other.service.as_ref().is_none_or(|s| s.fault.is_none())
-        })
+        view.recent_report(&*node.clock, name)
+            .is_some_and(|other| other.status.state == NodeState::Running && other.service.fault.is_none())
     };
     let good = state.voters().filter(|name| *name != node.me() && is_good(name)).count();
     let has_good_primary = state.is_open() && state.primary().is_some_and(|p| p != node.me() && is_good(p));

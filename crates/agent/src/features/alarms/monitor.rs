@@ -39,10 +39,9 @@ pub(crate) async fn run_trouble_monitor(node: Arc<Context>) {
 async fn update_troubles(node: &Context, monitor: &mut TroubleMonitor) {
     let consensus = node.consensus.status();
     let group = consensus.voters.into_iter().chain(consensus.learners).collect();
-    let cluster = ObservedCluster { reports: node.reports.received(), group, ..Default::default() };
-    let (slow, parts) = node.latencies.verdicts.borrow().clone();
-    monitor.set_slow(slow);
-    monitor.set_problems(node.reports.problems(), parts);
+    let (slow, slow_parts) = node.latencies.verdicts.borrow().clone();
+    let (reports, problems) = (node.reports.received(), node.reports.problems());
+    let cluster = ObservedCluster { reports, problems, group, slow, slow_parts, ..Default::default() };
     let changes = monitor.step(&node.state(), &cluster, node.clock.now(), node.clock.wall_ms());
     for change in changes {
         tracing::debug!(?change, "proposing");

@@ -3,9 +3,7 @@
 use std::cmp::Reverse;
 
 use trine_api::{Accepted, ApiError, TroubleView};
-use trine_protocol::{
-    Actor, AlarmKind, CONTROLLER_ALARMS, Change, ClusterState, FeatureLevel, Trouble, TroubleSeverity,
-};
+use trine_protocol::{Actor, AlarmKind, CONTROLLER_ALARMS, Change, ClusterState, Trouble, TroubleSeverity};
 
 use crate::shared::{ClusterView, Core, accepted, propose, read_state};
 
@@ -17,9 +15,6 @@ pub(crate) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<
     let ending = state.ending(&fresh, &problems);
     let mut shown: Vec<TroubleView> =
         state.troubles.iter().map(|(id, trouble)| view(id, trouble, ending.contains(id))).collect();
-    if state.level < FeatureLevel::TROUBLES {
-        shown.extend(state.held_troubles().map(|(name, text)| controller_alarm(state, name, text)));
-    }
     shown.sort_by_key(|t| (t.alarm_since_ms.is_none(), Reverse(t.severity), t.since_ms));
     shown
 }
@@ -57,33 +52,12 @@ fn view(id: &str, trouble: &Trouble, ending: bool) -> TroubleView {
     }
 }
 
-/// An alarm of the controller in a cluster that has no troubles yet. Its event says since when it is raised.
-fn controller_alarm(state: &ClusterState, name: &str, text: &str) -> TroubleView {
-    let event = state.events.iter().rev().find(|e| e.text == text).or(state.events.front());
-    let since_ms = event.map_or(0, |e| e.at_ms);
-    TroubleView {
-        id: name.to_owned(),
-        severity: TroubleSeverity::Critical,
-        about: None,
-        text: text.to_owned(),
-        since_ms,
-        alarm_since_ms: Some(since_ms),
-        acknowledged_by: None,
-        ending: false,
-        evidence: event.map(|e| e.evidence.clone()).unwrap_or_default(),
-        checks: Vec::new(),
-    }
-}
-
 /// Returns the trouble that a person wants to acknowledge.
 ///
 /// # Errors
-/// There is no such trouble, or an older node does not know troubles.
+/// There is no such trouble.
 pub(crate) fn find_trouble<'a>(state: &'a ClusterState, id: &str) -> Result<&'a Trouble, ApiError> {
     state.troubles.get(id).ok_or_else(|| {
-        if state.level < FeatureLevel::TROUBLES {
-            return ApiError::failed("alarms can be acknowledged once every node is upgraded");
-        }
         ApiError::wrong_use(format!("there is no alarm {id}: `trine alarms` shows the present ones"))
     })
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trine_engine_core::Finding;
+use trine_engine_core::MisplacedAccounts;
 use trine_platform::Blocking;
-use trine_protocol::{AlarmKind, NodeProblem};
+use trine_protocol::AlarmKind;
 use trine_transport::check_client_tls;
 
 use super::Context;
@@ -15,8 +15,10 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Only the primary looks, because all nodes have the same accounts. `None`: its database does not say.
-pub(crate) async fn misplaced_accounts(node: &Context) -> Option<Vec<Finding>> {
-    let (Some(accounts), Some(_)) = (&node.accounts, node.serving.epoch()) else { return Some(Vec::new()) };
+pub(crate) async fn misplaced_accounts(node: &Context) -> Option<MisplacedAccounts> {
+    let (Some(accounts), Some(_)) = (&node.accounts, node.serving.epoch()) else {
+        return Some(MisplacedAccounts::default());
+    };
     timeout(TIMEOUT, accounts.misplaced_accounts(node.config().keeps_account_hosts())).await.ok()?.ok()
 }
 
@@ -25,13 +27,13 @@ pub(crate) async fn run_account_check(node: Arc<Context>) {
     let mut configs = node.configs.subscribe();
     loop {
         let found = if node.config().keeps_account_hosts() {
-            Some(Vec::new())
+            Some(MisplacedAccounts::default())
         } else {
             misplaced_accounts(&node).await
         };
         if let Some(found) = found {
-            let exposed = found.iter().find(|finding| finding.what == NodeProblem::EXPOSED_ACCOUNTS);
-            let text = exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
+            let text =
+                found.exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
             node.set_problem(AlarmKind::ExposedAccounts, text);
         }
         let files = node.config().client_tls_files();

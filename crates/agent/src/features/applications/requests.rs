@@ -10,7 +10,7 @@ use trine_api::{ApiError, ApplicationOutcome, ApplicationRequest, GrantRequest, 
 use trine_config::EngineKind;
 use trine_engine_core::{Accounts, EngineError};
 use trine_protocol::ApplicationChange::{CreateDatabase, CreateUser, DropDatabase, DropUser, SetPassword};
-use trine_protocol::{Actor, ApplicationChange, Applications, Change, EventKind, Evidence, FeatureLevel};
+use trine_protocol::{Actor, ApplicationChange, Applications, Change, EventKind, Evidence};
 use trine_transport::CallError;
 
 use super::Context;
@@ -59,9 +59,6 @@ async fn ask_primary<T: DeserializeOwned>(
     accounts(node)?;
     let state = node.state();
     let primary = state.primary().ok_or_else(no_primary)?;
-    if state.level < FeatureLevel::SPECIFICATION {
-        return Err(ApiError::failed("some nodes run an older trine: upgrade every node first"));
-    }
     match node.peers.call(primary, method, request, TIMEOUT).await {
         Ok(answer) => answer,
         Err(error @ CallError::Unreachable { .. }) => Err(ApiError::failed(format!("{error}: try again"))),

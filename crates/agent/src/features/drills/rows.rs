@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use trine_api::ApiError;
-use trine_protocol::{DrillRows, DrillRowsRequest, FeatureLevel};
+use trine_protocol::{DrillRows, DrillRowsRequest};
 
 use super::Context;
 use crate::shared::{Core, primary_permit};
@@ -15,11 +15,6 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(6);
 /// Passes a request for the rows of a drill on to the primary.
 pub(crate) async fn drill_rows(node: &Core, request: &DrillRowsRequest) -> Result<DrillRows, ApiError> {
     let (state, mut states) = (node.state(), node.consensus.state());
-    if state.level < FeatureLevel::SPECIFICATION {
-        return Err(ApiError::wrong_use(
-            "a drill of this database is not possible: upgrade every node first",
-        ));
-    }
     let primary = state.primary().ok_or_else(|| ApiError::failed("there is no primary"))?;
     let call =
         node.peers.call::<_, Result<DrillRows, String>>(primary, "drill/rows", request, RESPONSE_TIMEOUT);

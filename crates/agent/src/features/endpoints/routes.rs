@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trine_config::Setting;
 use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, WireProtocol};
-use trine_protocol::{ClusterState, Epoch, FeatureLevel, Moment, NodeName, SiteStage};
+use trine_protocol::{ClusterState, Epoch, Moment, NodeName, SiteStage};
 
 use super::Context;
 use crate::shared::{Core, RouteTable, is_readable, is_strong, lag_seconds};
@@ -108,7 +108,7 @@ pub(crate) fn wire(node: &Core) -> WireProtocol {
 
 /// Whether the primary says when the sessions pause. If not, they pause as soon as a switchover begins.
 pub(super) fn coordinates_moves(node: &Context) -> bool {
-    wire(node) != WireProtocol::Raw && node.state().level >= FeatureLevel::SPECIFICATION
+    wire(node) != WireProtocol::Raw
 }
 
 /// The counts of all endpoints of this node.

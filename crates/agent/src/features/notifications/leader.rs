@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_notify::{Deliverer, DeliveryObserver, DeliveryProgress, HttpUrl, NotificationTarget};
 use trine_platform::RateLimitedLog;
-use trine_protocol::{Change, ClusterState, FeatureLevel};
+use trine_protocol::{Change, ClusterState};
 
 use super::Context;
 use super::content::{lasting_alarms, of_event};
@@ -135,11 +135,6 @@ async fn record_deliveries(
     delivered: &watch::Sender<BTreeMap<String, u64>>,
     mut recorded: BTreeMap<String, u64>,
 ) {
-    // Below this level, some nodes do not understand the record. The next leader then begins with the events
-    // that follow.
-    if node.consensus.state().wait_for(|s| s.level >= FeatureLevel::TROUBLES).await.is_err() {
-        return;
-    }
     loop {
         let present = delivered.borrow().clone();
         for (target, up_to) in present {

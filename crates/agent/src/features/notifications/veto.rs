@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 use trine_platform::shorten;
-use trine_protocol::{Change, FeatureLevel, NodeName, RestraintChange};
+use trine_protocol::{Change, NodeName, RestraintChange};
 
 use super::Context;
 
@@ -40,7 +40,7 @@ pub(crate) async fn ask(node: &Context, action: &str, about: &NodeName, because:
     });
     let reason = answer(node, &question).await.and_then(|answer| reason_to_hold(&answer));
     let hold = reason.map(|why| format!("the observer holds `{action}` of {about}: {why}"));
-    if (hold.is_some() || earlier.is_some()) && state.level >= FeatureLevel::SPECIFICATION {
+    if hold.is_some() || earlier.is_some() {
         let _ = node.propose(Change::Restrain(RestraintChange::Answer { id, hold: hold.clone() })).await;
     }
     hold.map_or(Ok(()), Err)

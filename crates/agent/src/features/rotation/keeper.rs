@@ -9,9 +9,7 @@ use trine_api::NodeTlsFiles;
 use trine_config::{Config, EngineKind, Secrets};
 use trine_engine_core::{Credentials, Passwords};
 use trine_platform::Disk;
-use trine_protocol::{
-    AlarmKind, Change, ClusterState, FeatureLevel, PendingRestart, Problem, Record, SpecificationEdit,
-};
+use trine_protocol::{AlarmKind, Change, ClusterState, PendingRestart, Problem, Record, SpecificationEdit};
 use trine_transport::pem;
 
 use super::state::{RotationState, SecretHistory, SecretsRecord};
@@ -177,7 +175,7 @@ impl Keeper {
     async fn restore_record(&self, state: &ClusterState, record: Option<SecretsRecord>) {
         let own = self.node.known.history.lock().await.current.as_ref().map(|set| set.id);
         let newer = own.filter(|id| id.serial > record.map_or(0, |record| record.id.serial));
-        if let Some(id) = newer.filter(|_| state.is_open() && state.level >= FeatureLevel::SPECIFICATION) {
+        if let Some(id) = newer.filter(|_| state.is_open()) {
             let record = SecretsRecord {
                 id,
                 is_app_pending: self.node.config().volume.is_none(),

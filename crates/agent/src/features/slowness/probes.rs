@@ -38,7 +38,7 @@ async fn measure_link(node: &Context, to: &NodeName) {
         node.paths.begin(to, PathKind::Calls);
         let answer: Result<(), _> =
             node.peers.call(to, "node/ping", &(), node.clock.patient(CALL_INTERVAL)).await;
-        // An older version refuses the call, which takes as long.
+        // A refusal takes as long as an answer.
         let is_answered = answer.err().is_none_or(|error| error.refusal().is_some());
         let now = node.clock.now();
         let error = (!is_answered).then(String::new);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 use trine_config::StoreConfig;
 use trine_platform::{error_chain, shorten};
-use trine_protocol::{AlarmKind, Change, EventKind, Evidence, FeatureLevel};
+use trine_protocol::{AlarmKind, Change, EventKind, Evidence};
 use trine_store::{Catalog, Manifest, Store, StoreAuditor, StoreError, StoreLoss};
 
 use super::Context;
@@ -202,7 +202,7 @@ pub(super) async fn raise_alarm(node: Arc<Core>, kind: AlarmKind, text: String) 
     let (id, at_ms, state) = (kind.id_for(node.me()), node.clock.wall_ms(), node.state());
     let text = shorten(&format!("{}: {text}", node.me()), MAX_TEXT_BYTES);
     let known = state.troubles.get(&id);
-    if state.level < FeatureLevel::TROUBLES || known.is_some_and(|known| known.alarm_since_ms.is_some()) {
+    if known.is_some_and(|known| known.alarm_since_ms.is_some()) {
         return node.record_event(EventKind::Failure, text, Evidence::new()).await;
     }
     let since_ms = known.map_or(at_ms, |known| known.since_ms);

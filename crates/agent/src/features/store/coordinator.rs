@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use trine_config::EngineKind;
 use trine_platform::error_chain;
-use trine_protocol::{Epoch, EventKind, Evidence, FeatureLevel, Moment, NodeName, Position};
+use trine_protocol::{Epoch, EventKind, Evidence, Moment, NodeName, Position};
 use trine_store::{LogHistory, LogTail, Mark, Marks, Store};
 
 use super::access::publish_rules;
@@ -234,14 +234,9 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         }
         // No backup may expire while one node would keep it, as in the middle of a rollout.
         let own = cx.config().shared_settings();
-        let differ = answers.values().flatten().any(|a| !a.settings.is_empty() && a.settings != own);
+        let differ = answers.values().flatten().any(|a| a.settings != own);
         change_order(&cx.node, |next| next.settings_differ = differ);
-        // Released versions take no part in the comparison of the files.
-        let is_untold = differ && cx.node.state().level < FeatureLevel::SPECIFICATION;
-        let difference =
-            is_untold.then(|| "no backup expires: make [store] the same on all nodes".to_owned());
-        let problem = log_problem(cx, &takeover, &answers).or(difference);
-        let problem = problem.or_else(|| backup_problem(cx, &order, had_backup));
+        let problem = log_problem(cx, &takeover, &answers).or_else(|| backup_problem(cx, &order, had_backup));
         cx.node.store.set_problem(StoreTask::Coordinator, problem);
         if is_done {
             tokio::select! {

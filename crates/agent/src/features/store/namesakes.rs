@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use trine_platform::error_chain;
-use trine_protocol::{AlarmKind, Change, FeatureLevel, NodeProblem, Site, SiteSource, SiteStage};
+use trine_protocol::{AlarmKind, Site, SiteSource, SiteStage};
 use trine_store::{ObjectInfo, Store, StoreError, StoredClaim};
 
 use super::{Context, series_name};
@@ -73,12 +73,8 @@ async fn look_at_claims(
     }
     node.site.replaced.send_replace(record.clone());
     node.site.has_asked.send_replace(true);
-    // A new instance of a group of one has yet to inherit its settings, and has had no open epoch.
+    // A new instance of a group of one has yet to inherit its settings.
     if record.is_some() && !node.config().seed_marker().exists() {
-        let level = FeatureLevel::OPERATIONS;
-        if node.claim.is_some() && state.level < level {
-            node.propose(Change::RaiseLevel { level }).await;
-        }
         node.propose(site_change(&state, record.as_ref())).await;
     }
     Ok(())
@@ -119,7 +115,10 @@ pub(super) async fn watch(cx: &Context) {
         };
         match found {
             Ok(folders) => {
-                let text = format!("{}, in {}/", NodeProblem::TWO_WRITERS, folders.join("/, "));
+                let text = format!(
+                    "another cluster with this name writes to the same store, in {}/",
+                    folders.join("/, ")
+                );
                 node.set_problem(AlarmKind::TwoWriters, (!folders.is_empty()).then_some(text));
             }
             Err(error) => tracing::debug!(error = error_chain(&error), "can't look for other clusters"),

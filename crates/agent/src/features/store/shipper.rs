@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use trine_engine_core::LogRead;
 use trine_platform::error_chain;
-use trine_protocol::{FeatureLevel, NodeName};
+use trine_protocol::NodeName;
 use trine_store::{MAX_PIECE_BYTES, Store, StoreError};
 
 use super::Context;
@@ -17,7 +17,7 @@ use crate::shared::{Core, LogId, ShipAnswer, ShipOrder, ShipOutcome, ShipProgres
 
 /// How long the answer to an order waits for the end of the work.
 pub(super) const ANSWER_WITHIN: Duration = Duration::from_secs(1);
-/// The answer of a node without `[store]`.
+/// The answer of a node without `[store]`. 0.3.0 sends and compares these words, so they must stay.
 pub(super) const NO_STORE: &str = "trine.toml has no [store]";
 /// A standby gets the log a moment after the primary has written it. It looks this often, with this pause.
 const LOG_POLLS: (u32, Duration) = (20, Duration::from_millis(20));
@@ -138,8 +138,6 @@ pub(super) async fn carry_out(
         progress.send_modify(|progress| progress.stored = end);
         return Ok(if end.is_some() { ShipOutcome::Done } else { ShipOutcome::Empty });
     };
-    // An older agent would take an unfinished upload for the end of the log.
-    let at_once = if cx.node.state().level >= FeatureLevel::OPERATIONS { UPLOADS_AT_ONCE } else { 1 };
     let report = |change: &dyn Fn(&mut ShipProgress)| {
         progress.send_modify(change);
         cx.node.store.shipped.send_replace(Some(progress.borrow().clone()));
@@ -157,7 +155,7 @@ pub(super) async fn carry_out(
         }
         .boxed()
     };
-    shipment.run(from, at_once, &read, &|to| report(&|progress| progress.stored = Some(to))).await
+    shipment.run(from, UPLOADS_AT_ONCE, &read, &|to| report(&|progress| progress.stored = Some(to))).await
 }
 
 /// Finds the end of the log in the store. The listing begins at the newest base backup, to keep it short.

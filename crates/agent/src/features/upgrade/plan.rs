@@ -4,12 +4,11 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use trine_api::{
-    ApiError, NodeVersions, UPGRADE_BY_HAND, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
-    UpgradeStage,
+    ApiError, NodeVersions, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest, UpgradeStage,
 };
 use trine_protocol::{
-    ClusterState, Disruption, FeatureLevel, NextStep, NodeName, PendingRestart, RolloutStep,
-    SpecificationEdit, admit, forecast, upgrade_order,
+    ClusterState, Disruption, NextStep, NodeName, PendingRestart, RolloutStep, SpecificationEdit, admit,
+    forecast, upgrade_order,
 };
 use trine_transport::CallError;
 
@@ -25,9 +24,6 @@ pub(crate) async fn decide(
     state: &ClusterState,
     request: &UpgradeRequest,
 ) -> Result<UpgradePlan, ApiError> {
-    if state.level < FeatureLevel::SPECIFICATION {
-        return Err(ApiError::failed(UPGRADE_BY_HAND));
-    }
     let latest = upgrade_order(state);
     let active = latest.clone().filter(|order| order.stage.is_active());
     if request.action == UpgradeAction::Cancel {

@@ -12,7 +12,6 @@ use trine_api::{ApiError, ClusterFinding, FindingSeverity, Findings};
 use trine_engine_core::{Finding, Versions};
 use trine_platform::HostAddress;
 use trine_protocol::NodeName;
-use trine_transport::CallRefused;
 
 use crate::features::space::{KeptEntry, kept_entries};
 use crate::features::store::{claim_finding, clone_finding, expiry_finding, store_finding};
@@ -79,7 +78,8 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     };
     found.extend(disk.unwrap_or_default());
     if problem.is_none() {
-        found.extend(applications::misplaced_accounts(&node.applications).await.unwrap_or_default());
+        let accounts = applications::misplaced_accounts(&node.applications).await.unwrap_or_default();
+        found.extend(accounts.exposed.into_iter().chain(accounts.locked_out));
     }
     let folder = node.config().data_home().join("kept");
     let kept = trine_platform::Blocking::Threads.run(move || kept_entries(&folder));
@@ -194,19 +194,9 @@ fn finding_line(finding: &ClusterFinding) -> String {
 
 async fn request_findings(node: &Node, whom: &NodeName) -> Result<NodeFindings, String> {
     let response = node.peers.call(whom, "engine/examine", &(), RESPONSE_TIMEOUT).await;
-    response.map_err(|error| match error.refusal() {
-        Some(CallRefused::UnknownMethod(_)) => {
-            let cluster_view = node.cluster_view.borrow();
-            let version = cluster_view.reports.get(whom).and_then(|a| a.status.agent_version.clone());
-            format!(
-                "its agent is too old for this check: {}",
-                version.unwrap_or_else(|| "unknown version".into())
-            )
-        }
-        _ => {
-            tracing::info!(node = %whom, %error, "no answer to a request for findings");
-            error.to_string()
-        }
+    response.map_err(|error| {
+        tracing::info!(node = %whom, %error, "no answer to a request for findings");
+        error.to_string()
     })
 }
 

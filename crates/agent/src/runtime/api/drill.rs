@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use trine_api::{Accepted, ApiError};
-use trine_protocol::{Change, Disruption, DisruptionPermit, FeatureLevel, NodeName, RestraintChange};
+use trine_protocol::{Change, Disruption, DisruptionPermit, NodeName, RestraintChange};
 
 use super::requests::await_permit;
 use super::status::status;
@@ -45,10 +45,8 @@ pub(crate) async fn end_own_database(node: &Arc<Node>) -> Result<(), String> {
 }
 
 async fn kill(node: &Node, _: &DisruptionPermit) -> Result<(), String> {
-    if node.state().level >= FeatureLevel::SPECIFICATION {
-        let excuse = RestraintChange::Excuse { node: Some(node.me().clone()), for_ms: NOTICED_WITHIN_MS };
-        node.propose(Change::Restrain(excuse)).await.ok_or("consensus does not answer")?;
-    }
+    let excuse = RestraintChange::Excuse { node: Some(node.me().clone()), for_ms: NOTICED_WITHIN_MS };
+    node.propose(Change::Restrain(excuse)).await.ok_or("consensus does not answer")?;
     tracing::warn!("the database is killed: an operator has requested a drill");
     node.failover.fencing.kill();
     Ok(())

@@ -67,8 +67,7 @@ fn platform(node: &Node) -> PlatformView {
         for (name, full) in cluster.reports.iter().filter(|_| cluster.is_recent(&*node.clock)) {
             answering.insert(name.clone());
             following.extend(full.site.iter().filter(|site| site.is_ready).map(|_| name.clone()));
-            // The first release sends no pings.
-            is_reached &= name == me || full.service.is_none() || node.failover.paths.is_reached_by(name);
+            is_reached &= name == me || node.failover.paths.is_reached_by(name);
         }
     }
     view.is_unreached = !is_reached || answering.is_empty();

@@ -6,11 +6,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 use trine_api::{Accepted, ApiError, ErrorCode};
 use trine_protocol::{
-    Actor, Change, ClusterState, Disruption, DisruptionPermit, ElectionWait, EventKind, Evidence,
-    FeatureLevel, NO_PRIMARY, NodeName, OperatorRequest, Proof, Readiness, RestraintChange, awaits_proof,
-    unproved_text,
+    Actor, Change, ClusterState, Disruption, DisruptionPermit, ElectionWait, EventKind, Evidence, NO_PRIMARY,
+    NodeName, OperatorRequest, Proof, Readiness, RestraintChange, awaits_proof, unproved_text,
 };
-use trine_transport::CallRefused;
 
 use crate::failover::FORCE_HINT;
 use crate::runtime::node::Node;
@@ -103,15 +101,8 @@ async fn ask_readiness(node: &Node, state: &ClusterState) -> Readiness {
         if name == *node.me() {
             return Some((name, own_report(node)));
         }
-        let report = match node.peers.call(&name, "node/report", &(), node.clock.patient(REPORT_DELAY)).await
-        {
-            Ok(report) => report,
-            // An older agent shows at least that it runs.
-            Err(error) if matches!(error.refusal(), Some(CallRefused::UnknownMethod(_))) => {
-                node.cluster_view.borrow().recent_report(&*node.clock, &name)?.clone()
-            }
-            Err(_) => return None,
-        };
+        let report =
+            node.peers.call(&name, "node/report", &(), node.clock.patient(REPORT_DELAY)).await.ok()?;
         Some((name, report))
     };
     let answers = futures::future::join_all(state.members.keys().cloned().map(ask)).await;
@@ -229,10 +220,7 @@ pub(crate) async fn replace_node(
         .await
         .map_err(|e| ApiError::failed(e.to_string()))?;
     let (kind, text) = (EventKind::ConfigurationChange, format!("{whose} has lost its vote, to be replaced"));
-    if state.level >= FeatureLevel::SPECIFICATION {
-        let _ =
-            node.propose_as(actor.clone(), Change::Restrain(RestraintChange::Replaced(whose.clone()))).await;
-    }
+    let _ = node.propose_as(actor.clone(), Change::Restrain(RestraintChange::Replaced(whose.clone()))).await;
     let _ = node.propose_as(actor, Change::RecordEvent { kind, text, evidence: Evidence::new() }).await;
     Ok(Accepted {
         request: None,

@@ -17,7 +17,7 @@ use trine_protocol::{
 use crate::failover::controller::{are_votes_settled, vote_problems};
 use crate::features::{alarms, availability, replicas, site};
 use crate::runtime::node::Node;
-use crate::shared::{ClusterView, FullReport, StatusSource};
+use crate::shared::{ClusterView, StatusSource};
 
 /// The status of the whole cluster, from the controller's latest view and this node's own state.
 pub(crate) fn status(node: &Node) -> Status {
@@ -157,9 +157,12 @@ pub(crate) fn status(node: &Node) -> Status {
 /// Says which nodes can't reach `member`, if its agent reports all the same.
 fn closed_paths(view: &ClusterView, ports: &Ports, member: &NodeName) -> Option<String> {
     let missing = |port: u16, of: fn(&ServiceReport) -> &BTreeSet<NodeName>| {
-        let misses = |report: &FullReport| report.service.as_ref().is_some_and(|s| of(s).contains(member));
-        let from: Vec<&str> =
-            view.reports.iter().filter(|(_, r)| misses(r)).map(|(n, _)| n.as_str()).collect();
+        let from: Vec<&str> = view
+            .reports
+            .iter()
+            .filter(|(_, r)| of(&r.service).contains(member))
+            .map(|(n, _)| n.as_str())
+            .collect();
         (!from.is_empty()).then(|| format!("{} can't connect to port {port} of {member}", from.join(", ")))
     };
     view.reports.get(member)?;

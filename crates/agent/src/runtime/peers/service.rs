@@ -66,6 +66,10 @@ impl Service for NodeService {
             _ if method.starts_with("consensus/") && node.failover.paths.shuns(from) => {
                 Err(CallRefused::Unavailable(format!("other voters can't report to {from}")))
             }
+            // As the leader, it would misread the reports.
+            "consensus/vote" | "consensus/append" if is_unsupported(node, from) => {
+                Err(CallRefused::Unavailable(format!("{from} is too old to lead: upgrade it")))
+            }
             _ if method.starts_with("consensus/") => node.consensus.handle_call(from, method, body).await,
             "lease/renew" => {
                 let RenewRequest { epoch, lease, strain, acknowledged } = parse(&body)?;
@@ -130,6 +134,10 @@ impl Service for NodeService {
             Err(error) => tracing::warn!(%from, %error, "can't read the first line of a stream"),
         }
     }
+}
+
+fn is_unsupported(node: &Node, other: &NodeName) -> bool {
+    node.cluster_view.borrow().recent_report(&*node.clock, other).is_some_and(|r| r.status.is_unsupported())
 }
 
 /// Answers a call that may take long.

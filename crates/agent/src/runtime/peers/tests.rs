@@ -35,6 +35,20 @@ async fn only_members_get_answers() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_release_before_the_latest_gets_no_vote() {
+    let t = TestNode::new("n1").await;
+    for (version, is_refused) in [("0.3.0", false), ("0.2.0", true)] {
+        let mut report = crate::runtime::report::own_report(&t.node);
+        report.status.agent_version = Some(version.to_owned());
+        t.node.cluster_view.send_modify(|view| {
+            (view.reports, view.at) = ([(name("n2"), report)].into(), Some(t.node.clock.now()));
+        });
+        let answer = call::<()>(&t, "n2", "consensus/vote", &()).await;
+        assert_eq!(matches!(answer, Err(CallRefused::Unavailable(_))), is_refused, "{answer:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_makes_its_checks_for_another_node() {
     let t = TestNode::new("n1").await;
     let request = serde_json::json!({"about": "n3", "a field of a newer version": 1});

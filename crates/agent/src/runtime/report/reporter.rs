@@ -165,10 +165,9 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         trine_protocol::ProbedDisks { parts: node.failover.investigation.volumes(&*node.host), has_source };
     let replacement = node.operations.borrow().replacement.clone().map(|(text, _)| text);
     let problems = all_problems(node, &seen, &reconciler);
-    let autoscaling = node.config().autoscaling.as_ref().map(|config| config.fingerprint()).or(Some(0));
     let is_applying = is_applying(node, &seen, &reconciler);
     let rollout = node.settings.rollout.borrow().clone();
-    let service = Some(service_report(node, &problems));
+    let service = service_report(node, &problems);
     FullReport {
         report,
         status,
@@ -179,7 +178,6 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         replacement,
         is_applying,
         problems,
-        autoscaling,
         service,
         site: node.site().map(|_| node.site.report.borrow().clone()),
         comparisons: Some(ComparisonReport {

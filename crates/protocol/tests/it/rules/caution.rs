@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use trine_protocol::{
     Actor, ActorRole, ApplyOutcome, Change, ClusterState, Command, Controller, Evidence, FeatureLevel,
-    OperatorRequest, ReceivedReport, RestraintChange, RestraintMonitor, RolloutStep, SpecificationEdit,
-    TroubleSeverity,
+    OperatorRequest, RestraintChange, RestraintMonitor, RolloutStep, SpecificationEdit, TroubleSeverity,
 };
 
-use super::common::{apply, at, begin_epoch, elect_primary, name, names, open_cluster, reports, rule};
+use super::common::{
+    apply, at, begin_epoch, elect_primary, name, names, observed, open_cluster, reports, rule,
+};
 
 struct World {
     state: ClusterState,
@@ -195,8 +196,7 @@ fn a_stopped_primary_is_no_failover_whatever_the_reason_says() {
         let mut world = World::new();
         let mut all = reports(&world.state);
         all.get_mut(&name(1)).unwrap().stepped_down = Some(world.state.epoch);
-        let all = all.into_iter().map(|(n, report)| (n, ReceivedReport { report, at: at(0) })).collect();
-        let mut change = Controller::default().step(&world.state, &all, at(0)).remove(0);
+        let mut change = Controller::default().step(&world.state, &observed(&all, at(0)), at(0)).remove(0);
         let Change::BeginEpoch { because, evidence, .. } = &mut change else { panic!("{change:?}") };
         assert!(because.ends_with("has stepped down"), "releases apply the command by these words");
         because.retain(|_| has_words);

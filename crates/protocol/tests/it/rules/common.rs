@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use trine_protocol::{
     ApplyOutcome, Change, ClusterSettings, ClusterState, Command, Controller, CopyState, DatabaseState,
-    ElectionResult, Epoch, EpochState, FeatureLevel, Member, Moment, NodeName, NodeReport, Position,
-    ReceivedReport, Seal, SyncRule, elect,
+    ElectionResult, Epoch, EpochState, FeatureLevel, Member, Moment, NodeName, NodeReport, ObservedCluster,
+    Position, ReceivedReport, Seal, SyncRule, elect,
 };
 
 pub(crate) fn name(i: usize) -> NodeName {
@@ -145,9 +145,13 @@ pub(crate) fn step(
     reports: &BTreeMap<NodeName, NodeReport>,
     now: Moment,
 ) -> Vec<Change> {
-    let received =
-        reports.iter().map(|(n, r)| (n.clone(), ReceivedReport { report: r.clone(), at: now })).collect();
-    controller.step(state, &received, now)
+    controller.step(state, &observed(reports, now), now)
+}
+
+pub(crate) fn observed(reports: &BTreeMap<NodeName, NodeReport>, at: Moment) -> ObservedCluster {
+    let reports =
+        reports.iter().map(|(n, r)| (n.clone(), ReceivedReport { report: r.clone(), at })).collect();
+    ObservedCluster { reports, ..ObservedCluster::default() }
 }
 
 pub(crate) fn run_election(state: &ClusterState, reports: &BTreeMap<NodeName, NodeReport>) -> ElectionResult {

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use trine_protocol::{
     Change, ClusterState, Controller, CopyState, DatabaseState, ElectionResult, Epoch, EpochState,
-    FeatureLevel, NodeReport, OperatorRequest, Position, Repair, SyncRule, TroubleSeverity, WAITS_FOR_APPLY,
+    FeatureLevel, NodeReport, ObservedCluster, OperatorRequest, Position, Repair, SyncRule, TroubleSeverity,
+    WAITS_FOR_APPLY,
 };
 
 use super::common::{
-    apply_ok, at, begin_epoch, change_rule, elect_primary, name, names, new_cluster, open_cluster, reports,
-    rule, run_election, step,
+    apply_ok, at, begin_epoch, change_rule, elect_primary, name, names, new_cluster, observed, open_cluster,
+    reports, rule, run_election, step,
 };
 
 #[test]
@@ -501,8 +502,8 @@ fn the_alarm_advises_to_wait_only_if_waiting_is_enough() {
     let mut controller = Controller::default();
     assert_eq!(step(&mut controller, &state, &all, at(0)), []);
     let mut alarm = |applying: &[usize], ms| {
-        controller.set_applying(names(applying));
-        match step(&mut controller, &state, &all, at(ms)).as_slice() {
+        let cluster = ObservedCluster { applying: names(applying), ..observed(&all, at(ms)) };
+        match controller.step(&state, &cluster, at(ms)).as_slice() {
             [Change::RaiseAlarm { text, .. }] => text.clone(),
             other => panic!("{other:?}"),
         }

@@ -1,10 +1,11 @@
 //! Tests of feature levels: what a cluster with several versions may do.
 
 use trine_protocol::{
-    Actor, ActorRole, ApplyOutcome, Change, Command, Controller, FeatureLevel, OperatorRequest,
+    Actor, ActorRole, ApplyOutcome, Change, ClusterState, Command, Controller, FeatureLevel, NodeReport,
+    OperatorRequest,
 };
 
-use super::common::{apply_ok, at, name, names, open_cluster, reports, step};
+use super::common::{apply_ok, at, begin_epoch, name, open_cluster, reports, step};
 
 const LOWEST: FeatureLevel = FeatureLevel(0);
 
@@ -12,43 +13,31 @@ fn raised(changes: &[Change]) -> Option<FeatureLevel> {
     changes.iter().find_map(|c| if let Change::RaiseLevel { level } = c { Some(*level) } else { None })
 }
 
-#[test]
-fn the_level_waits_for_the_last_member() {
-    let mut state = open_cluster();
-    let mut received = reports(&state);
-    let mut controller = Controller::default();
-    assert_eq!(raised(&step(&mut controller, &state, &received, at(0))), None);
-    for node in [1, 2] {
-        received.get_mut(&name(node)).unwrap().level = FeatureLevel::NEWEST;
-        assert_eq!(raised(&step(&mut controller, &state, &received, at(100))), None);
-    }
-    // A member that is down may come back with its old version.
-    let third = received.remove(&name(3)).unwrap();
-    assert_eq!(raised(&step(&mut controller, &state, &received, at(200))), None);
-    received.insert(name(3), third);
-    received.get_mut(&name(3)).unwrap().level = FeatureLevel::NEWEST;
-    let changes = step(&mut controller, &state, &received, at(300));
-    assert_eq!(raised(&changes), Some(FeatureLevel::NEWEST));
-    apply_ok(&mut state, Change::RaiseLevel { level: FeatureLevel::NEWEST });
-    assert_eq!(raised(&step(&mut controller, &state, &received, at(400))), None);
+/// The level that is proposed while the nodes n1, n2 and so on report these levels, and the others are down.
+fn raised_by(state: &ClusterState, levels: &[FeatureLevel]) -> Option<FeatureLevel> {
+    let known = |((name, report), level): (_, &_)| (name, NodeReport { level: *level, ..report });
+    let received = reports(state).into_iter().zip(levels).map(known).collect();
+    raised(&step(&mut Controller::default(), state, &received, at(0)))
 }
 
-/// Otherwise a cluster whose third node never comes up would keep the lowest level for ever.
 #[test]
-fn the_level_does_not_wait_for_a_member_that_never_joined() {
-    let mut state = open_cluster();
-    let mut received = reports(&state);
-    received.remove(&name(3));
-    received.values_mut().for_each(|r| r.level = FeatureLevel::NEWEST);
-    let mut controller = Controller::default();
-    controller.set_group(names(&[1, 2, 3]));
-    assert_eq!(raised(&step(&mut controller, &state, &received, at(0))), None);
-    controller.set_group(names(&[1, 2]));
-    let changes = step(&mut controller, &state, &received, at(100));
-    assert_eq!(raised(&changes), Some(FeatureLevel::NEWEST));
-    // After a reform, the others have not joined the new group yet.
-    state.generation = 1;
-    assert_eq!(raised(&step(&mut controller, &state, &received, at(200))), None);
+fn a_new_level_waits_for_the_last_member() {
+    let (old, new) = (FeatureLevel::NEWEST, FeatureLevel(FeatureLevel::NEWEST.0 + 1));
+    let state = ClusterState { level: old, ..open_cluster() };
+    assert_eq!(raised_by(&state, &[new, new, old]), None);
+    // A member that is down may come back with its old version.
+    assert_eq!(raised_by(&state, &[new, new]), None);
+    assert_eq!(raised_by(&state, &[new, new, new]), Some(new));
+}
+
+#[test]
+fn the_oldest_supported_level_waits_neither_for_a_missing_node_nor_for_a_primary() {
+    let (mut state, level) = (open_cluster(), FeatureLevel::OLDEST_SUPPORTED);
+    assert_eq!(raised_by(&state, &[level, LOWEST, LOWEST]), None);
+    assert_eq!(raised_by(&state, &[level, level, LOWEST]), Some(level));
+    let next = begin_epoch(&state);
+    apply_ok(&mut state, next);
+    assert_eq!(raised_by(&state, &[level, level]), Some(level));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::{env, fs};
 
 use serde_json::{from_value, json, to_value};
-use trine_protocol::{AlarmKind, NodeProblem, Problem, ProblemKind, TroubleSeverity};
+use trine_protocol::{AlarmKind, Problem, TroubleSeverity};
 
 use super::common::name;
 
@@ -56,7 +56,7 @@ fn each_critical_problem_degrades_the_cluster() {
 #[test]
 fn a_problem_keeps_its_kind_whatever_its_text_says() {
     for kind in AlarmKind::ALL {
-        for text in ["", NodeProblem::TWO_WRITERS] {
+        for text in ["", "another cluster with this name writes to the same store"] {
             let sent = Problem::with(&name(2), *kind, text);
             assert_eq!(from_value::<Problem>(to_value(&sent).unwrap()).unwrap(), sent);
         }
@@ -66,23 +66,9 @@ fn a_problem_keeps_its_kind_whatever_its_text_says() {
 }
 
 #[test]
-fn a_problem_passes_through_a_node_of_a_release() {
-    for (kind, text, released) in [
-        (AlarmKind::Disk, "", ProblemKind::Disk),
-        (
-            AlarmKind::TwoWriters,
-            "another cluster with this name writes to the same store, in a/",
-            ProblemKind::Other,
-        ),
-        (
-            AlarmKind::ExposedAccounts,
-            "accounts for localhost can log in from the network: a",
-            ProblemKind::Other,
-        ),
-    ] {
-        let sent = Problem::with(&name(2), kind, text);
-        let there: NodeProblem = from_value(to_value(&sent).unwrap()).unwrap();
-        assert_eq!(there.kind, released);
-        assert_eq!(from_value::<Problem>(to_value(there).unwrap()).unwrap(), sent);
-    }
+fn a_problem_is_sent_as_the_latest_release_needs_it() {
+    let sent = to_value(Problem::with(&name(2), AlarmKind::Disk, "a text")).unwrap();
+    assert_eq!(sent, json!({"kind": "other", "id": "disk-fails", "other": "n2", "text": "a text"}));
+    let received = json!({"kind": "disk", "id": "disk-fails", "text": ""});
+    assert_eq!(from_value::<Problem>(received).unwrap(), Problem::new(AlarmKind::Disk, ""));
 }

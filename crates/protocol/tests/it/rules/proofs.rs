@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use trine_protocol::Proof::{Damaged, Proved, Unproved};
 use trine_protocol::{
     Change, ClusterState, Controller, DatabaseState, ElectionResult, Epoch, EpochState, FeatureLevel,
-    NodeName, NodeReport, OperatorRequest, Position, Proof, ServiceReport, acknowledged, has_better_source,
-    is_replay_outvoted,
+    NodeName, NodeReport, ObservedCluster, OperatorRequest, Position, Proof, ServiceReport, acknowledged,
+    has_better_source, is_replay_outvoted,
 };
 
 use super::common::*;
@@ -119,9 +119,12 @@ fn a_crashed_primary_waits_for_the_seals_of_proved_standbys_that_get_on() {
         let mut controller = Controller::default();
         let service =
             ServiceReport { received: Some((state.epoch, position(11))), ..ServiceReport::default() };
-        controller.set_services([(name(3), service)].into());
-        controller.set_applying(names(applying));
-        (0..600).map(|i| i * 100).find_map(|ms| match step(&mut controller, state, &seen, at(ms)).pop()? {
+        let cluster = |ms| ObservedCluster {
+            services: [(name(3), service.clone())].into(),
+            applying: names(applying),
+            ..observed(&seen, at(ms))
+        };
+        (0..600).map(|i| i * 100).find_map(|ms| match controller.step(state, &cluster(ms), at(ms)).pop()? {
             Change::Elect { primary, .. } => Some((primary, ms)),
             _ => None,
         })

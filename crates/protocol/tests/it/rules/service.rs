@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trine_protocol::{
     Change, ClusterState, Controller, DatabaseState, ElectionResult, Evidence, FeatureLevel, NodeName,
-    NodeReport, OperatorRequest, ServiceReport, TroubleSeverity,
+    NodeReport, ObservedCluster, OperatorRequest, ServiceReport, TroubleSeverity,
 };
 
 use super::common::*;
@@ -38,9 +38,10 @@ impl Scene {
     }
 
     fn step(&mut self) -> Vec<Change> {
-        self.controller.set_services(self.services.clone());
         self.ms += 100;
-        step(&mut self.controller, &self.state, &self.reports, at(self.ms))
+        let cluster =
+            ObservedCluster { services: self.services.clone(), ..observed(&self.reports, at(self.ms)) };
+        self.controller.step(&self.state, &cluster, at(self.ms))
     }
 
     /// Returns after how many milliseconds n1 is left out, and why. `each` is called before each step.

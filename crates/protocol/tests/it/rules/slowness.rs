@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use trine_protocol::{
-    Change, ClusterState, Command, FeatureLevel, LinkSpeed, NodeProblem, NodeSpeed, NodeWork,
-    ObservedCluster, ProblemKind, ReceivedReport, SlowPart, SlownessMonitor, TroubleMonitor, percentile,
+    AlarmKind, Change, ClusterState, Command, FeatureLevel, LinkSpeed, NodeSpeed, NodeWork, ObservedCluster,
+    Problem, ReceivedReport, SlowPart, SlownessMonitor, TroubleMonitor, percentile,
 };
 
 use super::common::{apply_ok, at, begin_epoch, elect_primary, name, names, open_cluster, reports, rule};
@@ -117,9 +117,9 @@ impl Run {
             let mut slow = slowness.step(&self.state, &all.iter().zip(&speeds).collect());
             if self.has_parts {
                 slow.nodes.values_mut().for_each(String::clear);
-                troubles.set_problems(BTreeMap::new(), slowness.parts());
+                self.seen.slow_parts = slowness.parts();
             }
-            troubles.set_slow(slow);
+            self.seen.slow = slow;
             self.seen.reports =
                 reports.into_iter().map(|(n, report)| (n, ReceivedReport { report, at: now })).collect();
             let changes = troubles.step(&self.state, &self.seen, now, wall_ms);
@@ -257,7 +257,6 @@ fn a_slow_primary_says_why_it_stays() {
     assert!(stays(1, |state| state.members.values_mut().for_each(|m| m.priority = 0)).contains("no standby"));
     let is_away = |state: &mut ClusterState| _ = state.specification.machines.vacant.insert(name(2));
     assert_eq!(stays(1, is_away), "n1 can't be spared: n2 has to stream first");
-    assert!(stays(1, |state| state.level = FeatureLevel::TROUBLES).contains("upgrade"));
 }
 
 #[test]
@@ -276,7 +275,7 @@ fn a_distant_node_one_fast_disk_and_short_stalls_are_no_trouble() {
 fn bad_links_that_share_a_node_are_one_trouble() {
     let mut run = Run::of(SlowPart::Network);
     for node in [1, 2] {
-        let cut = NodeProblem { kind: ProblemKind::Link, other: Some(name(3)), text: "no answer".to_owned() };
+        let cut = Problem { kind: AlarmKind::Link, other: Some(name(3)), text: "no answer".to_owned() };
         run.seen.problems.insert(name(node), vec![cut]);
     }
     run.pass(20, |_, _| WELL);

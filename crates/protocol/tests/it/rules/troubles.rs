@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use trine_protocol::{
-    ApplyOutcome, Change, ClusterState, DatabaseState, Event, Evidence, FeatureLevel, NodeName, NodeProblem,
-    ObservedCluster, ProblemKind, ReceivedReport, Repair, Trouble, TroubleCheck, TroubleMonitor,
-    TroubleSeverity, TroubleStep, differing_copies,
+    AlarmKind, ApplyOutcome, Change, ClusterState, DatabaseState, Event, Evidence, FeatureLevel, NodeName,
+    ObservedCluster, Problem, Repair, Trouble, TroubleCheck, TroubleMonitor, TroubleSeverity, TroubleStep,
+    differing_copies,
 };
 
 use super::common::{
-    apply, apply_ok, at, begin_epoch, elect_primary, name, names, open_cluster, reports, rule,
+    apply, apply_ok, at, begin_epoch, elect_primary, name, names, observed, open_cluster, reports, rule,
 };
 
 /// How long a trouble must be away before it is over, in seconds.
@@ -28,7 +28,7 @@ struct Monitored {
     /// The standbys whose copies need a repair.
     broken: BTreeSet<NodeName>,
     group: BTreeSet<NodeName>,
-    problems: BTreeMap<NodeName, Vec<NodeProblem>>,
+    problems: BTreeMap<NodeName, Vec<Problem>>,
 }
 
 impl Monitored {
@@ -72,15 +72,15 @@ impl Monitored {
         }
         all.retain(|node, _| !self.silent.contains(node));
         let cluster = ObservedCluster {
-            reports: all.into_iter().map(|(n, report)| (n, ReceivedReport { report, at: now })).collect(),
             problems: self.problems.clone(),
             group: self.group.clone(),
+            ..observed(&all, now)
         };
         self.monitor.step(&self.state, &cluster, now, 1_000_000 + self.seconds * 1000)
     }
 
-    fn reports_problem(&mut self, node: usize, kind: ProblemKind, other: Option<usize>) {
-        let problem = NodeProblem { kind, other: other.map(name), text: "a test".to_owned() };
+    fn reports_problem(&mut self, node: usize, kind: AlarmKind, other: Option<usize>) {
+        let problem = Problem { kind, other: other.map(name), text: "a test".to_owned() };
         self.problems.insert(name(node), vec![problem]);
     }
 
@@ -131,26 +131,21 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
         ),
         ("standby-lost/n2", 60, |c| c.lost = names(&[2]), |c| c.lost.clear()),
         ("standby-lost/n3", 300, |c| c.broken = names(&[3]), |c| c.broken.clear()),
-        ("disk-space/n1", 0, |c| c.reports_problem(1, ProblemKind::DiskSpace, None), end_problems),
-        ("disk-fails/n2", 60, |c| c.reports_problem(2, ProblemKind::Disk, None), end_problems),
-        ("replay-stuck/n2", 0, |c| c.reports_problem(2, ProblemKind::ReplayStuck, None), end_problems),
-        ("goal-fails/n2", 60, |c| c.reports_problem(2, ProblemKind::GoalFails, None), end_problems),
-        ("database-not-ready/n2", 60, |c| c.reports_problem(2, ProblemKind::NotReady, None), end_problems),
-        ("store/n1", 60, |c| c.reports_problem(1, ProblemKind::Store, None), end_problems),
-        ("lag/n3", 180, |c| c.reports_problem(3, ProblemKind::Lag, None), end_problems),
-        ("link/n1/n2", 60, |c| c.reports_problem(2, ProblemKind::Link, Some(1)), end_problems),
-        ("member-lists/n1/n3", 60, |c| c.reports_problem(1, ProblemKind::MemberLists, Some(3)), end_problems),
-        ("copies-differ/n3", 0, |c| c.reports_problem(1, ProblemKind::CopiesDiffer, Some(3)), end_problems),
-        (
-            "notifications-waiting",
-            60,
-            |c| c.reports_problem(1, ProblemKind::Notifications, None),
-            end_problems,
-        ),
-        ("replicas", 60, |c| c.reports_problem(2, ProblemKind::Replicas, None), end_problems),
-        ("autoscaling", 60, |c| c.reports_problem(1, ProblemKind::Autoscaling, None), end_problems),
-        ("dns-update-fails", 60, |c| c.reports_problem(1, ProblemKind::DnsUpdate, None), end_problems),
-        ("writer-endpoint", 60, |c| c.reports_problem(2, ProblemKind::WriterEndpoint, None), end_problems),
+        ("disk-space/n1", 0, |c| c.reports_problem(1, AlarmKind::DiskSpace, None), end_problems),
+        ("disk-fails/n2", 60, |c| c.reports_problem(2, AlarmKind::Disk, None), end_problems),
+        ("replay-stuck/n2", 0, |c| c.reports_problem(2, AlarmKind::ReplayStuck, None), end_problems),
+        ("goal-fails/n2", 60, |c| c.reports_problem(2, AlarmKind::GoalFails, None), end_problems),
+        ("database-not-ready/n2", 60, |c| c.reports_problem(2, AlarmKind::NotReady, None), end_problems),
+        ("store/n1", 60, |c| c.reports_problem(1, AlarmKind::Store, None), end_problems),
+        ("lag/n3", 180, |c| c.reports_problem(3, AlarmKind::Lag, None), end_problems),
+        ("link/n1/n2", 60, |c| c.reports_problem(2, AlarmKind::Link, Some(1)), end_problems),
+        ("member-lists/n1/n3", 60, |c| c.reports_problem(1, AlarmKind::MemberLists, Some(3)), end_problems),
+        ("copies-differ/n3", 0, |c| c.reports_problem(1, AlarmKind::CopiesDiffer, Some(3)), end_problems),
+        ("notifications-waiting", 60, |c| c.reports_problem(1, AlarmKind::Notifications, None), end_problems),
+        ("replicas", 60, |c| c.reports_problem(2, AlarmKind::Replicas, None), end_problems),
+        ("autoscaling", 60, |c| c.reports_problem(1, AlarmKind::Autoscaling, None), end_problems),
+        ("dns-update-fails", 60, |c| c.reports_problem(1, AlarmKind::DnsUpdate, None), end_problems),
+        ("writer-endpoint", 60, |c| c.reports_problem(2, AlarmKind::WriterEndpoint, None), end_problems),
     ];
     for (id, seconds, begin, end) in cases {
         let mut c = Monitored::new();
@@ -172,7 +167,7 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
 #[test]
 fn probes_that_fail_because_commits_wait_are_no_trouble_of_their_own() {
     let mut c = Monitored::new();
-    c.reports_problem(2, ProblemKind::WriterEndpoint, None);
+    c.reports_problem(2, AlarmKind::WriterEndpoint, None);
     c.lost = names(&[2, 3]);
     c.pass(70);
     assert!(c.is_alarm("too-few-standbys"));
@@ -186,7 +181,7 @@ fn probes_that_fail_because_commits_wait_are_no_trouble_of_their_own() {
 #[test]
 fn copies_that_differ_are_an_alarm_until_an_open_primary_finds_them_equal() {
     let mut c = Monitored::new();
-    c.reports_problem(1, ProblemKind::CopiesDiffer, Some(3));
+    c.reports_problem(1, AlarmKind::CopiesDiffer, Some(3));
     c.pass(1);
     c.problems.clear();
     c.silent = names(&[1]);
@@ -327,7 +322,7 @@ fn a_new_leader_continues_the_troubles() {
 #[test]
 fn a_trouble_of_a_silent_node_is_not_over() {
     let mut c = Monitored::new();
-    c.reports_problem(2, ProblemKind::DiskSpace, None);
+    c.reports_problem(2, AlarmKind::DiskSpace, None);
     c.pass(1);
     c.silent = names(&[2]);
     c.pass(100);
@@ -336,17 +331,6 @@ fn a_trouble_of_a_silent_node_is_not_over() {
     c.problems.clear();
     c.pass(QUIET);
     assert_eq!(c.state.troubles, BTreeMap::new());
-}
-
-#[test]
-fn nothing_is_proposed_before_every_node_is_upgraded() {
-    let mut c = Monitored::new();
-    c.state.level = FeatureLevel::ACTORS;
-    c.silent = names(&[2]);
-    c.pass(100);
-    assert_eq!(c.state.troubles, BTreeMap::new());
-    let refused = apply(&mut c.state, begun("x", ""));
-    assert!(matches!(&refused, ApplyOutcome::Refused(why) if why.contains("feature level")), "{refused:?}");
 }
 
 fn begun(id: &str, text: &str) -> Change {
@@ -428,7 +412,7 @@ fn what_was_delivered_is_not_forgotten() {
 fn an_alarm_shows_a_new_reason_at_once_and_new_figures_later() {
     let mut c = Monitored::new();
     let mut shown_after = |text: &str, seconds| {
-        let problem = NodeProblem { kind: ProblemKind::Store, other: None, text: text.to_owned() };
+        let problem = Problem { kind: AlarmKind::Store, other: None, text: text.to_owned() };
         c.problems.insert(name(1), vec![problem]);
         c.pass(seconds);
         c.trouble("store/n1").unwrap().text.clone()

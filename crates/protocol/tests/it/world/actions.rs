@@ -177,7 +177,9 @@ impl World {
                 report.seal = Some(trine_protocol::Seal { epoch, lease_left, position, log_reset: false });
             }
         }
-        let changes = agent.controller.step(&state, &agent.reports, now);
+        let cluster =
+            trine_protocol::ObservedCluster { reports: agent.reports.clone(), ..Default::default() };
+        let changes = agent.controller.step(&state, &cluster, now);
         for change in changes {
             if stays_stuck && matches!(&change, Change::RaiseAlarm { alarm, .. } if alarm == "not-open") {
                 continue;

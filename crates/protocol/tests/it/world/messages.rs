@@ -115,7 +115,7 @@ impl World {
             acknowledged: trine_protocol::Position::default(),
             proof: trine_protocol::Proof::Proved,
             is_clone: false,
-            level: FeatureLevel::default(),
+            level: FeatureLevel::NEWEST,
         })
     }
 
