@@ -1,15 +1,16 @@
 //! Fetches frames from the store into the sparse files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use trine_platform::{Blocking, error_chain};
 use trine_store::{Store, StoreError};
 
 use crate::sparse_files::SparseFiles;
-use crate::{CloneError, CloneFolder, HydrationProgress, lock};
+use crate::{CloneError, CloneFolder, HydrationProgress};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,13 +53,13 @@ impl Fetcher {
             let Err(error) = self.try_fetch(frame).await else { break };
             let is_outage = matches!(&error, CloneError::Store(error) if !error.is_damage());
             let is_first = {
-                let mut problems = lock(&self.problems);
+                let mut problems = self.problems.lock();
                 let is_first = problems.is_empty();
                 problems.insert(frame, (is_outage, error_chain(&error)));
                 is_first
             };
             if !is_outage || self.max_retries == Some(retries) {
-                if lock(&self.failure).replace(error_chain(&error)).is_none() || is_first {
+                if self.failure.lock().replace(error_chain(&error)).is_none() || is_first {
                     tracing::error!(error = error_chain(&error), "can't fetch data of the clone");
                 }
                 return Err(error);
@@ -69,7 +70,7 @@ impl Fetcher {
             retries = retries.saturating_add(1);
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
-        let mut problems = lock(&self.problems);
+        let mut problems = self.problems.lock();
         if problems.remove(&frame).is_some() && problems.is_empty() {
             tracing::info!("the clone gets its data again");
         }
@@ -78,7 +79,7 @@ impl Fetcher {
 
     /// The frames whose last fetch has failed.
     pub(crate) fn failed_frames(&self) -> Vec<usize> {
-        lock(&self.problems).keys().copied().collect()
+        self.problems.lock().keys().copied().collect()
     }
 
     async fn try_fetch(&self, frame: usize) -> Result<(), CloneError> {
@@ -96,12 +97,12 @@ impl Fetcher {
 
     /// Why a fetch has failed, if one has.
     pub(crate) fn failure(&self) -> Option<String> {
-        lock(&self.failure).clone()
+        self.failure.lock().clone()
     }
 
     pub(crate) fn progress(&self) -> HydrationProgress {
         let missing_bytes = self.files.missing_bytes();
-        let mut problems = lock(&self.problems).clone();
+        let mut problems = self.problems.lock().clone();
         // A write may have replaced a frame that can't be fetched.
         problems.retain(|frame, _| self.files.missing_in(*frame) > 0);
         HydrationProgress {

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::ffi::OsStr;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fuser::{
@@ -16,13 +16,13 @@ use fuser::{
     ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 use futures::future::join_all;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, FallocateFlags, OFlags};
 use tokio::runtime::Handle;
 
 use crate::disk_file::DiskFile;
 use crate::fetcher::Fetcher;
 use crate::inodes::{Inodes, ListedEntry, NewAttributes};
-use crate::lock;
 use crate::sparse_files::Change;
 
 /// How long the kernel may cache names and attributes. Nobody else changes them.
@@ -71,11 +71,11 @@ impl CloneFilesystem {
     }
 
     fn listing(&self, number: INodeNo, handle: FileHandle, offset: u64) -> io::Result<Arc<Vec<ListedEntry>>> {
-        if let Some(listing) = lock(&self.listings).get(&handle.0).filter(|_| offset > 0) {
+        if let Some(listing) = self.listings.lock().get(&handle.0).filter(|_| offset > 0) {
             return Ok(listing.clone());
         }
         let listing = Arc::new(self.inodes.list(number)?);
-        lock(&self.listings).insert(handle.0, listing.clone());
+        self.listings.lock().insert(handle.0, listing.clone());
         Ok(listing)
     }
 }
@@ -317,7 +317,7 @@ impl Filesystem for CloneFilesystem {
     }
 
     fn releasedir(&self, _: &Request, _: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        lock(&self.listings).remove(&handle.0);
+        self.listings.lock().remove(&handle.0);
         reply.ok();
     }
 

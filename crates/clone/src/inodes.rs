@@ -5,15 +5,15 @@ use std::ffi::{OsStr, OsString};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use fuser::{FileAttr, FileType, INodeNo, TimeOrNow};
+use parking_lot::Mutex;
 use rustix::fs::{self, AtFlags, CWD, Gid, Mode, RenameFlags, Timespec, Timestamps, Uid};
 use rustix::io::Errno;
 
 use crate::disk_file::DiskFile;
-use crate::lock;
 use crate::sparse_files::{Change, SparseFiles};
 
 /// An entry of a folder, as the kernel lists it.
@@ -50,11 +50,11 @@ impl Inodes {
         if number == INodeNo::ROOT {
             return Ok(self.root.clone());
         }
-        lock(&self.known).get(&number.0).map(|(file, _)| file.clone()).ok_or_else(|| Errno::STALE.into())
+        self.known.lock().get(&number.0).map(|(file, _)| file.clone()).ok_or_else(|| Errno::STALE.into())
     }
 
     pub(crate) fn forget(&self, number: INodeNo, count: u64) {
-        let mut known = lock(&self.known);
+        let mut known = self.known.lock();
         let Some((_, answers)) = known.get_mut(&number.0) else { return };
         *answers = answers.saturating_sub(count);
         if *answers == 0 {
@@ -68,7 +68,7 @@ impl Inodes {
     /// Returns the attributes for an answer that names the file.
     fn remember(&self, file: Arc<DiskFile>) -> io::Result<FileAttr> {
         let attributes = self.attributes(&file)?;
-        lock(&self.known).entry(file.inode).or_insert((file, 0)).1 += 1;
+        self.known.lock().entry(file.inode).or_insert((file, 0)).1 += 1;
         Ok(attributes)
     }
 
@@ -130,7 +130,7 @@ impl Inodes {
         new: &NewAttributes,
     ) -> io::Result<FileAttr> {
         let parent = self.get(parent)?;
-        let (_creating, fresh) = (lock(&self.creating), self.files.folder.new_entry());
+        let (_creating, fresh) = (self.creating.lock(), self.files.folder.new_entry());
         // An error or a crash may have left an empty file or folder.
         if fs::unlink(&fresh) == Err(Errno::ISDIR) {
             fs::rmdir(&fresh)?;

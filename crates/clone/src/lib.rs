@@ -26,13 +26,6 @@ mod sparse_files;
 #[cfg(test)]
 mod tests;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
 pub use error::CloneError;
 pub use folder::{CloneFolder, CloneSource, HydrationProgress};
 pub use server::{CloneServer, CloneStage};
-
-/// A panic ends the whole process, so no lock is ever poisoned.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

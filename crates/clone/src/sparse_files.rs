@@ -5,16 +5,17 @@ use std::fs::{self, File};
 use std::io;
 use std::ops::Range;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use trine_store::{BackupLayout, FrameRun};
 
 use crate::disk_file::DiskFile;
 use crate::journal::{FileRange, Journal};
 use crate::range_set::RangeSet;
-use crate::{CloneError, CloneFolder, lock};
+use crate::{CloneError, CloneFolder};
 
 /// What a change has touched, and so what a flush has to write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -72,13 +73,13 @@ impl SparseFiles {
             for run in &stored.runs {
                 let Some(file) = files.get_mut(run.entry) else { continue };
                 file.runs.push((run.range.clone(), frame));
-                lock(&file.ranges).missing.insert(run.range.clone());
+                file.ranges.lock().missing.insert(run.range.clone());
             }
         }
         for (number, range) in recorded {
             let file =
                 files.get(number).ok_or_else(|| CloneError::damaged(&folder.journal(), "no such file"))?;
-            lock(&file.ranges).missing.remove(&range);
+            file.ranges.lock().missing.remove(&range);
         }
         let (mut numbers, mut missing_bytes) = (HashMap::new(), 0);
         for (number, file) in files.iter_mut().enumerate().filter(|(_, file)| !file.runs.is_empty()) {
@@ -87,7 +88,7 @@ impl SparseFiles {
             let found = fs::metadata(&link).map_err(CloneError::file("find", &link))?;
             numbers.insert(found.ino(), number);
             // A truncation may have reached the disk without its record. No fetch may extend the file again.
-            let ranges = &mut *lock(&file.ranges);
+            let ranges = &mut *file.ranges.lock();
             for cut in ranges.missing.remove(&(found.len()..u64::MAX)) {
                 ranges.unrecorded.insert(cut);
             }
@@ -137,13 +138,13 @@ impl SparseFiles {
 
     /// Whether a range can be read from the disk. If so, this stays so.
     pub(crate) fn is_local(&self, file: &DiskFile, range: &Range<u64>) -> bool {
-        self.find(file).is_none_or(|sparse| lock(&sparse.ranges).missing.within(range).is_empty())
+        self.find(file).is_none_or(|sparse| sparse.ranges.lock().missing.within(range).is_empty())
     }
 
     /// The frames that have the missing bytes of a range.
     pub(crate) fn frames_for(&self, file: &DiskFile, range: &Range<u64>) -> BTreeSet<usize> {
         let Some(sparse) = self.find(file) else { return BTreeSet::new() };
-        let missing = lock(&sparse.ranges).missing.within(range);
+        let missing = sparse.ranges.lock().missing.within(range);
         let frames = |part: Range<u64>| {
             let first = sparse.runs.partition_point(|(run, _)| run.end <= part.start);
             let runs = sparse.runs.get(first..).unwrap_or_default().iter();
@@ -160,14 +161,14 @@ impl SparseFiles {
 
     /// How many of the frame's bytes are missing.
     pub(crate) fn missing_in(&self, frame: usize) -> u64 {
-        let parts = self.runs(frame).flat_map(|(run, file)| lock(&file.ranges).missing.within(&run.range));
+        let parts = self.runs(frame).flat_map(|(run, file)| file.ranges.lock().missing.within(&run.range));
         parts.map(|part| part.end - part.start).sum()
     }
 
     /// Writes the content of a frame into those of its ranges that are still missing.
     pub(crate) fn fill(&self, frame: usize, content: &[u8]) -> Result<(), CloneError> {
         for (run, sparse) in self.runs(frame) {
-            let (link, mut ranges) = (self.folder.link(run.entry), lock(&sparse.ranges));
+            let (link, mut ranges) = (self.folder.link(run.entry), sparse.ranges.lock());
             let parts = ranges.missing.within(&run.range);
             if parts.is_empty() {
                 continue;
@@ -209,7 +210,7 @@ impl SparseFiles {
         range: &Range<u64>,
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut ranges = self.find(file).map(|sparse| lock(&sparse.ranges));
+        let mut ranges = self.find(file).map(|sparse| sparse.ranges.lock());
         change()?;
         if let Some(ranges) = &mut ranges {
             self.mark_local(ranges, range);
@@ -221,7 +222,7 @@ impl SparseFiles {
     /// Includes a file or a folder in the next flush.
     pub(crate) fn note(&self, file: &Arc<DiskFile>, change: Change) {
         if self.notes_changes && file.has_content {
-            let mut changed = lock(&self.changed);
+            let mut changed = self.changed.lock();
             let (_, noted) = changed.entry(file.inode).or_insert_with(|| (file.clone(), change));
             *noted = change.max(*noted);
         }
@@ -230,8 +231,8 @@ impl SparseFiles {
     /// Makes all changes of the database durable, not only those of one file. FUSE does not pass `syncfs` on,
     /// so this call of a database takes effect with its next `fsync`.
     pub(crate) fn flush(&self) -> io::Result<()> {
-        let _one = lock(&self.flushing);
-        let changed = std::mem::take(&mut *lock(&self.changed));
+        let _one = self.flushing.lock();
+        let changed = std::mem::take(&mut *self.changed.lock());
         let numbers = changed.keys().filter_map(|inode| self.numbers.get(inode).copied());
         self.record(numbers, || {
             changed.values().try_for_each(|(file, change)| match change {
@@ -256,16 +257,16 @@ impl SparseFiles {
     ) -> io::Result<()> {
         let mut ranges: Vec<FileRange> = Vec::new();
         for (number, file) in numbers.filter_map(|number| Some((number, self.files.get(number)?))) {
-            ranges.extend(lock(&file.ranges).unrecorded.iter().map(|range| (number, range)));
+            ranges.extend(file.ranges.lock().unrecorded.iter().map(|range| (number, range)));
         }
         self.unless_failed(sync)?;
         if !ranges.is_empty() {
-            let mut journal = lock(&self.journal);
+            let mut journal = self.journal.lock();
             self.unless_failed(|| journal.append(&ranges))?;
         }
         for (number, range) in ranges {
             if let Some(file) = self.files.get(number) {
-                lock(&file.ranges).unrecorded.remove(&range);
+                file.ranges.lock().unrecorded.remove(&range);
             }
         }
         Ok(())

@@ -2,10 +2,11 @@
 //! acknowledged. They have only the timeouts of their connection string, so they wait as an application does.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use trine_api::VerifiedRows;
@@ -144,7 +145,7 @@ impl Workload {
     }
 
     fn with_log<T>(&self, read: impl FnOnce(&WriteLog) -> T) -> T {
-        read(&self.log.lock().unwrap_or_else(PoisonError::into_inner))
+        read(&self.log.lock())
     }
 }
 
@@ -201,7 +202,7 @@ async fn write(
 ) {
     let mut id = i64::from(number);
     let mut open: Option<Box<dyn DrillSession>> = None;
-    let note = |what: &dyn Fn(&mut WriteLog)| what(&mut log.lock().unwrap_or_else(PoisonError::into_inner));
+    let note = |what: &dyn Fn(&mut WriteLog)| what(&mut log.lock());
     while !stop.load(Ordering::Relaxed) {
         let Some(mut client) = open.take() else {
             open = database.open_as_application().await.ok();

@@ -2,7 +2,9 @@
 
 use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 /// Counts by key. Used to count the sessions of each target and of each client address.
 #[derive(Debug)]
@@ -23,7 +25,7 @@ impl<K: Clone + Eq + Hash> KeyedCounter<K> {
 
     /// The current counts. Keys with a count of 0 are left out.
     pub(crate) fn counts(&self) -> MutexGuard<'_, HashMap<K, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

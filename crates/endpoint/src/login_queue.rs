@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -84,7 +85,7 @@ impl LoginQueues {
     }
 
     fn own_turn(&self, network: IpAddr) -> Arc<Semaphore> {
-        let mut turns = self.own.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.own.lock();
         turns.get(&network).and_then(Weak::upgrade).unwrap_or_else(|| {
             turns.retain(|_, turn| turn.strong_count() > 0);
             let turn = Arc::new(Semaphore::new(1));

@@ -6,7 +6,8 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::{EndpointKind, Target};
 
@@ -42,14 +43,10 @@ impl SessionNumbers {
         Self { kind_bit, count: AtomicU32::new(rand::random()), open: Mutex::default() }
     }
 
-    fn open(&self) -> MutexGuard<'_, HashMap<u32, Place>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Numbers a new session. `None`: the index of the node does not fit into a number.
     pub(crate) fn add(&self, node: usize, target: &Target) -> Option<SessionNumber<'_>> {
         let first = (MAX_NODES + u32::try_from(node).ok().filter(|node| *node < MAX_NODES)?) << NODE_SHIFT;
-        let mut open = self.open();
+        let mut open = self.open.lock();
         let next = || first + self.kind_bit + self.count.fetch_add(1, Relaxed) % (1 << COUNT_BITS);
         let number = std::iter::repeat_with(next).find(|number| !open.contains_key(number))?;
         open.insert(number, (target.clone(), None));
@@ -57,19 +54,19 @@ impl SessionNumbers {
     }
 
     pub(crate) fn find(&self, number: u32) -> Option<(Target, u32)> {
-        let (target, backend) = self.open().get(&number)?.clone();
+        let (target, backend) = self.open.lock().get(&number)?.clone();
         Some((target, backend?))
     }
 }
 
 impl SessionNumber<'_> {
     pub(crate) fn set_place(&self, target: &Target, backend: Option<u32>) {
-        self.all.open().insert(self.number, (target.clone(), backend));
+        self.all.open.lock().insert(self.number, (target.clone(), backend));
     }
 }
 
 impl Drop for SessionNumber<'_> {
     fn drop(&mut self) {
-        self.all.open().remove(&self.number);
+        self.all.open.lock().remove(&self.number);
     }
 }

@@ -2,8 +2,9 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::OnceCell;
 
@@ -139,17 +140,13 @@ struct Questions {
 }
 
 impl SharedAnswers {
-    fn questions(&self) -> MutexGuard<'_, Questions> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn clear(&self) {
-        self.questions().answers.clear();
+        self.0.lock().answers.clear();
     }
 
     /// Each question that is asked from now on has a higher number than this.
     pub(crate) fn last_question(&self) -> u64 {
-        self.questions().last
+        self.0.lock().last
     }
 
     /// Runs `ask`, unless this question about this subject was asked with a number higher than `after`.
@@ -160,7 +157,7 @@ impl SharedAnswers {
         ask: impl Future<Output = Result<Vec<String>, MoveError>>,
     ) -> Result<Arc<[String]>, MoveError> {
         let answer = {
-            let Questions { last, answers } = &mut *self.questions();
+            let Questions { last, answers } = &mut *self.0.lock();
             let (number, answer) = answers.entry((question, subject.to_owned())).or_default();
             // A failure counts for the sessions that have waited for it, so they don't try one after the
             // other.

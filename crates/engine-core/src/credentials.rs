@@ -1,7 +1,9 @@
 //! The passwords and certificates of a database. They change while it runs.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::EngineError;
 
@@ -33,12 +35,12 @@ impl SharedCredentials {
     /// The credentials in force.
     #[must_use]
     pub fn get(&self) -> Arc<Credentials> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 
     /// Brings others into force, and returns the earlier ones.
     pub fn replace(&self, new: &Credentials) -> Arc<Credentials> {
-        std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), Arc::new(new.clone()))
+        std::mem::replace(&mut *self.0.lock(), Arc::new(new.clone()))
     }
 
     /// Calls `login` with each of the superuser's passwords, until one is not refused.

@@ -2,7 +2,9 @@
 //! these.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// The agent's own connections: for each the database's process id, and the connection's number in that
 /// process. (A restarted database uses the same numbers again.)
@@ -17,23 +19,19 @@ pub(super) struct AgentSession {
 }
 
 impl AgentSessions {
-    fn all(&self) -> MutexGuard<'_, BTreeSet<(u32, u32)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn add(&self, process: u32, number: u32) -> AgentSession {
-        self.all().insert((process, number));
+        self.0.lock().insert((process, number));
         AgentSession { all: self.clone(), key: (process, number) }
     }
 
     pub(super) fn contains(&self, process: u32, number: u32) -> bool {
-        self.all().contains(&(process, number))
+        self.0.lock().contains(&(process, number))
     }
 }
 
 impl Drop for AgentSession {
     fn drop(&mut self) {
-        self.all.all().remove(&self.key);
+        self.all.0.lock().remove(&self.key);
     }
 }
 

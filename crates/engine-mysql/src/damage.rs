@@ -1,8 +1,8 @@
 //! What the engine knows of damage in this node's copy.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 
 /// The damage of the copy in use.
@@ -19,7 +19,7 @@ pub(super) struct KnownDamage {
 
 impl Damage {
     pub(super) fn known(&self) -> MutexGuard<'_, KnownDamage> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(super) fn add(&self, text: String) {

@@ -12,8 +12,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -53,7 +54,7 @@ impl RelayFlush {
     pub(crate) async fn cover(&self, moment: Instant) -> Result<(), EngineError> {
         let Self { files, failure } = self.clone();
         blocking(move || {
-            let mut files = files.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut files = files.lock();
             let flushed =
                 files.cover(moment).map_err(EngineError::io("flush the relay log in", &files.folder));
             flushed.inspect_err(|error| failure.send_modify(|first| _ = first.get_or_insert(error.chain())))

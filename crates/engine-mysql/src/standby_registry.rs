@@ -1,9 +1,9 @@
 //! The primary's side of replication: which standbys are let in, and whose acknowledgements count.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -70,21 +70,17 @@ pub(super) struct Registration {
 }
 
 impl StandbyRegistry {
-    fn state(&self) -> MutexGuard<'_, RegistryState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Lets standbys in: the database is the primary of `epoch` now. No acknowledgements count yet.
     pub(super) fn open(&self, epoch: Epoch) {
         self.close();
-        self.state().open = Some(epoch);
+        self.state.lock().open = Some(epoch);
         // Standbys that have waited for a reply get it now.
         self.request_progress();
     }
 
     /// Lets no standby in any more, and makes those that are connected leave.
     pub(super) fn close(&self) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.open = None;
         state.progress.clear();
         state.copying.clear();
@@ -98,13 +94,13 @@ impl StandbyRegistry {
 
     /// Returns whether standbys are let in.
     pub(super) fn is_open(&self) -> bool {
-        self.state().open.is_some()
+        self.state.lock().open.is_some()
     }
 
     /// Lets a standby in. With `acknowledges`, its acknowledgements count. `None`: the database is not the
     /// primary of `epoch`, or the standby's acknowledgements do not count.
     pub(super) fn register(&self, node: &NodeName, epoch: Epoch, acknowledges: bool) -> Option<Registration> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.open != Some(epoch) || (acknowledges && !self.counted.borrow().contains(node)) {
             return None;
         }
@@ -125,7 +121,7 @@ impl StandbyRegistry {
 
     /// Notes the thread id that a standby's connection has in the database.
     pub(super) fn set_thread(&self, registration: &Registration, thread: u64) {
-        if let Some(connection) = self.state().connections.get_mut(&registration.number) {
+        if let Some(connection) = self.state.lock().connections.get_mut(&registration.number) {
             connection.thread = Some(thread);
         }
         self.changes.send_modify(|n| *n += 1);
@@ -133,7 +129,7 @@ impl StandbyRegistry {
 
     /// Notes that a standby has asked to acknowledge, although its acknowledgements do not count.
     pub(super) fn set_declined(&self, registration: &Registration) {
-        if let Some(connection) = self.state().connections.get_mut(&registration.number) {
+        if let Some(connection) = self.state.lock().connections.get_mut(&registration.number) {
             connection.declined = true;
         }
     }
@@ -141,13 +137,13 @@ impl StandbyRegistry {
     /// Returns the connected standbys that have asked to acknowledge, although their acknowledgements do not
     /// count.
     pub(super) fn declined(&self) -> BTreeSet<NodeName> {
-        let state = self.state();
+        let state = self.state.lock();
         state.connections.values().filter(|i| i.declined).map(|i| i.node.clone()).collect()
     }
 
     /// Notes that a standby has left.
     pub(super) fn unregister(&self, registration: &Registration) {
-        self.state().connections.remove(&registration.number);
+        self.state.lock().connections.remove(&registration.number);
         self.changes.send_modify(|n| *n += 1);
     }
 
@@ -156,7 +152,7 @@ impl StandbyRegistry {
     pub(super) async fn set_counted(&self, counted: BTreeSet<NodeName>) -> Vec<u64> {
         let mut moved = self.changes.subscribe();
         let (going, threads): (BTreeSet<u64>, Vec<u64>) = {
-            let state = self.state();
+            let state = self.state.lock();
             let going =
                 state.connections.iter().filter(|(_, i)| i.acknowledges && !counted.contains(&i.node));
             let going: Vec<_> = going.inspect(|(_, i)| i.end.cancel()).collect();
@@ -168,7 +164,7 @@ impl StandbyRegistry {
             (going.iter().map(|(n, _)| **n).collect(), going.iter().filter_map(|(_, i)| i.thread).collect())
         };
         let gone = |state: &RegistryState| going.iter().all(|n| !state.connections.contains_key(n));
-        let _ = moved.wait_for(|_| gone(&self.state())).await;
+        let _ = moved.wait_for(|_| gone(&self.state.lock())).await;
         threads
     }
 
@@ -190,7 +186,7 @@ impl StandbyRegistry {
 
     /// Returns the thread ids of the connections whose acknowledgements count, or of all others.
     pub(super) fn threads(&self, acknowledge: bool) -> BTreeSet<u64> {
-        let state = self.state();
+        let state = self.state.lock();
         state
             .connections
             .values()
@@ -201,23 +197,27 @@ impl StandbyRegistry {
 
     /// Returns whether a standby is connected to the database whose acknowledgements count.
     pub(super) fn can_acknowledge(&self) -> bool {
-        self.state().connections.values().any(|i| i.acknowledges && i.thread.is_some())
+        self.state.lock().connections.values().any(|i| i.acknowledges && i.thread.is_some())
     }
 
     /// Like [`can_acknowledge`](Self::can_acknowledge), but ignores the standby `node`.
     pub(super) fn can_acknowledge_without(&self, node: &NodeName) -> bool {
-        self.state().connections.values().any(|i| i.acknowledges && i.thread.is_some() && i.node != *node)
+        self.state
+            .lock()
+            .connections
+            .values()
+            .any(|i| i.acknowledges && i.thread.is_some() && i.node != *node)
     }
 
     /// Notes that a node needs a new copy, and so acknowledges nothing before it has one.
     pub(super) fn set_copying(&self, node: &NodeName) {
-        self.state().copying.insert(node.clone());
+        self.state.lock().copying.insert(node.clone());
     }
 
     /// Notes whether commits wait while no standby can acknowledge them. Returns whether they have done so
     /// for `limit`, or every standby that could come back needs a new copy.
     pub(super) fn note_waiting(&self, waits: bool, now: Moment, limit: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.waiting_since = state.waiting_since.or(Some(now)).filter(|_| waits);
         let counted = self.counted.borrow();
         let near = state.connections.values().map(|connection| &connection.node).chain(state.progress.keys());
@@ -232,7 +232,7 @@ impl StandbyRegistry {
 
     /// Returns how many connections whose acknowledgements count have received the log up to `end`.
     pub(super) fn count_received(&self, end: u64, now: Moment) -> usize {
-        let state = self.state();
+        let state = self.state.lock();
         let has = |node: &NodeName| {
             state
                 .progress
@@ -244,7 +244,7 @@ impl StandbyRegistry {
 
     /// Notes the progress that a standby has reported.
     pub(super) fn record_progress(&self, node: &NodeName, progress: StandbyProgress, now: Moment) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.open.is_some() {
             state.progress.insert(node.clone(), (progress, now));
         }
@@ -252,12 +252,12 @@ impl StandbyRegistry {
 
     /// Forgets the progress of a standby that no longer reports.
     pub(super) fn forget_progress(&self, node: &NodeName) {
-        self.state().progress.remove(node);
+        self.state.lock().progress.remove(node);
     }
 
     /// Returns the standbys that are receiving the log.
     pub(super) fn standbys(&self, now: Moment) -> BTreeMap<NodeName, StandbyStatus> {
-        let state = self.state();
+        let state = self.state.lock();
         let there = state.progress.iter().filter(|(node, (progress, at))| {
             progress.streaming
                 && now.since(*at) < REPORT_TIMEOUT

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::answer_gate::PrimaryGate;
@@ -202,7 +203,7 @@ pub(super) struct SuspectPages {
 
 impl SuspectPages {
     pub(super) fn waiting(&self) -> MutexGuard<'_, BTreeSet<(Space, u32)>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock()
     }
 }
 
@@ -281,15 +282,15 @@ impl Mysql {
     }
 
     pub(super) fn notice(&self, text: String) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).add(text, self.clock.now());
+        self.notices.lock().add(text, self.clock.now());
     }
 
     pub(super) fn recent_notices(&self) -> Vec<String> {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now())
+        self.notices.lock().list(self.clock.now())
     }
 
     pub(super) fn running(&self) -> MutexGuard<'_, RunningState> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
+        self.running.lock()
     }
 
     /// Returns the id of the database's first process.
@@ -329,7 +330,7 @@ impl Mysql {
     pub(super) async fn session(&self) -> Result<MysqlSession, EngineError> {
         let pid = self.database_pid()?;
         let idle = {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             idle.retain(|(of, _)| *of == pid);
             idle.pop()
         };
@@ -349,7 +350,7 @@ impl Mysql {
         if session.is_usable()
             && let Ok(pid) = self.database_pid()
         {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             if idle.len() < MAX_IDLE {
                 idle.push((pid, session));
             }
@@ -358,7 +359,7 @@ impl Mysql {
 
     /// Closes the connections that nobody uses now.
     pub(super) fn close_idle(&self) {
-        let idle = std::mem::take(&mut *self.idle.lock().unwrap_or_else(PoisonError::into_inner));
+        let idle = std::mem::take(&mut *self.idle.lock());
         drop((idle, self.inspections.take_any_session()));
     }
 

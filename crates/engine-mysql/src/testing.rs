@@ -50,5 +50,5 @@ pub(super) fn engine_in_old_folder(dir: &Path) -> Mysql {
 /// Whether the engine remembers epochs, in memory or in its file.
 pub(super) fn remembers_epochs(engine: &Mysql) -> bool {
     let none = KnownEpochs::default();
-    *engine.epochs.lock().unwrap() != none || KnownEpochs::load(&engine.paths.epochs()) != none
+    *engine.epochs.lock() != none || KnownEpochs::load(&engine.paths.epochs()) != none
 }

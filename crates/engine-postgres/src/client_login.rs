@@ -85,7 +85,7 @@ impl ClientFilter for LoginFilter {
         let (origin, Self { postgres, threads, database, .. }) = (self.origin.take(), self.clone());
         let (origin, startup) = (origin.unwrap_or_default(), Startup::parse(&packet));
         Box::pin(async move {
-            let rules = HostRule::all(&postgres.tuning().settings.hba);
+            let rules = HostRule::all(&postgres.tuning.lock().settings.hba);
             let is_exempt = packet.get(4..8) == Some(&CANCEL) || (origin.is_member && startup.looks_own);
             if !rules.is_empty() && !is_exempt {
                 // After a request for encryption, the real startup packet would come unseen.

@@ -1,8 +1,9 @@
 //! Two small commits that show how long commits take. Only the second one waits for the standbys.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio_postgres::SimpleQueryMessage;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
 use trine_engine_core::common::quoting::postgres::literal;
@@ -43,11 +44,7 @@ impl CommitPair {
     }
 }
 
-impl CommitProbe {
-    fn running(&self) -> MutexGuard<'_, Option<CommitPair>> {
-        self.running.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl CommitProbe {}
 
 impl Postgres {
     /// Measures how long commits take. If a commit is still under way after the time limit, the result has
@@ -56,7 +53,7 @@ impl Postgres {
         let this = Arc::clone(self);
         let measured = self.commit_probe.runner.run(threads, |lock| async move {
             let measured = this.measure_commits().await;
-            *this.commit_probe.running() = None;
+            *this.commit_probe.running.lock() = None;
             drop(lock);
             measured
                 .inspect_err(|e| tracing::debug!(error = %e.chain(), "the time of a commit is not known"))
@@ -65,7 +62,7 @@ impl Postgres {
         });
         let measured = measured.await;
         measured.or_else(|| {
-            let running = *self.commit_probe.running();
+            let running = *self.commit_probe.running.lock();
             running.map(|pair| pair.times(self.clock.now()))
         })
     }
@@ -92,12 +89,12 @@ impl Postgres {
     async fn measure_commits(&self) -> Result<Option<CommitTimes>, EngineError> {
         let session = self.session().await?;
         let mut pair = CommitPair { began: self.clock.now(), first_done: None };
-        *self.commit_probe.running() = Some(pair);
+        *self.commit_probe.running.lock() = Some(pair);
         let is_primary = commit(&session, "local").await?;
         pair.first_done = Some(self.clock.now());
         let mut times = None;
         if is_primary {
-            *self.commit_probe.running() = Some(pair);
+            *self.commit_probe.running.lock() = Some(pair);
             let default = self.parameters().remove("synchronous_commit");
             commit(&session, default.as_deref().unwrap_or("on")).await?;
             times = Some(pair.times(self.clock.now()));

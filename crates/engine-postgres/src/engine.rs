@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_engine_core::MisplacedAccounts;
@@ -400,12 +401,12 @@ impl LogRetention for PostgresEngine {
 #[async_trait]
 impl Fencing for PostgresEngine {
     fn kill(&self) {
-        *self.inner.deadline() = Some(self.inner.clock.now());
+        *self.inner.deadline.lock() = Some(self.inner.clock.now());
         self.inner.guard.kill();
     }
 
     fn extend_deadline(&self, deadline: Moment) {
-        *self.inner.deadline() = Some(deadline);
+        *self.inner.deadline.lock() = Some(deadline);
         self.inner.guard.extend_deadline(deadline);
     }
 
@@ -578,7 +579,7 @@ impl ServerParameters for PostgresEngine {
     }
 
     fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>) {
-        let tuning = &mut *self.inner.tuning();
+        let tuning = &mut *self.inner.tuning.lock();
         tuning.loaded_with.take_if(|_| tuning.fitted != defaults);
         (tuning.fitted, tuning.replay_memory) = (defaults, replay_memory);
     }

@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use trine_engine_core::common::files::{remove_file, write_readable};
 use trine_engine_core::{EngineError, Finding};
@@ -37,7 +36,7 @@ impl Postgres {
         let (database, file) = (self.database_pid()?, self.paths.conf.join(SETTING_FILE));
         let (setting, problems) =
             if names.is_empty() { Default::default() } else { self.prepare_extensions(names).await? };
-        *self.extension_problems.lock().unwrap_or_else(PoisonError::into_inner) = problems;
+        *self.extension_problems.lock() = problems;
         if fs::read_to_string(&file).unwrap_or_default() == setting {
             return Ok(());
         }
@@ -74,7 +73,7 @@ impl Postgres {
     pub(crate) fn extension_finding(&self) -> Option<Finding> {
         Finding::warning(
             "owners can't create all of engine.allowed_extensions",
-            self.extension_problems.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            self.extension_problems.lock().clone(),
             "A migration that creates such an extension fails while this node is the primary.",
             "install the extension on every node. If the list can't work, create the extension in `trine \
              sql`: a migration's `create extension if not exists` then passes",

@@ -39,8 +39,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::common::account::Account;
 use trine_engine_core::common::answer_gate::PrimaryGate;
@@ -210,7 +211,7 @@ impl Postgres {
     /// The programs for the existing data.
     fn binaries(&self) -> Result<PgBinaries, EngineError> {
         let major = data_major(&self.paths.data);
-        let mut found = self.cached_binaries.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = self.cached_binaries.lock();
         match found.as_ref() {
             Some(b) if Some(b.major) == major && b.program("postgres").exists() => Ok(b.clone()),
             _ => {
@@ -251,7 +252,7 @@ impl Postgres {
     async fn session(&self) -> Result<PgSession, EngineError> {
         let pid = self.database_pid()?;
         let idle = {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             idle.retain(|(of, session)| *of == pid && !session.client.is_closed());
             idle.pop()
         };
@@ -274,7 +275,7 @@ impl Postgres {
 
     fn return_session(&self, session: PgSession) {
         if let Ok(pid) = self.database_pid() {
-            let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut idle = self.idle.lock();
             if idle.len() < MAX_IDLE && !session.is_stand_in {
                 idle.push((pid, session));
             }
@@ -283,24 +284,16 @@ impl Postgres {
 
     /// Records an event, for the cluster's events.
     fn notice(&self, text: String) {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).add(text, self.clock.now());
-    }
-
-    fn tuning(&self) -> MutexGuard<'_, ParameterState> {
-        self.tuning.lock().unwrap_or_else(PoisonError::into_inner)
+        self.notices.lock().add(text, self.clock.now());
     }
 
     /// The user's present parameters.
     fn parameters(&self) -> BTreeMap<String, String> {
-        self.tuning().settings.parameters.clone()
-    }
-
-    fn deadline(&self) -> MutexGuard<'_, Option<Moment>> {
-        self.deadline.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tuning.lock().settings.parameters.clone()
     }
 
     fn live(&self) -> LiveSettings {
-        self.live.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.live.lock().clone()
     }
 
     /// Writes the settings that change with a reload, but does not reload them.
@@ -309,7 +302,7 @@ impl Postgres {
             &self.paths.conf.join("live.conf"),
             &live.render(&self.config, &self.paths, &self.name_suffix),
         )?;
-        *self.live.lock().unwrap_or_else(PoisonError::into_inner) = live.clone();
+        *self.live.lock() = live.clone();
         Ok(())
     }
 

@@ -36,7 +36,7 @@ const LIBRARIES: [&str; 3] = ["shared_preload_libraries", "dynamic_library_path"
 impl Postgres {
     /// Like [`SMALL_BUFFERS`], for a run that replays much log.
     pub(crate) fn replay_buffers(&self) -> String {
-        let memory = self.tuning().replay_memory;
+        let memory = self.tuning.lock().replay_memory;
         memory.map_or_else(|| SMALL_BUFFERS.to_owned(), |bytes| format!("shared_buffers={}MB", bytes >> 20))
     }
 

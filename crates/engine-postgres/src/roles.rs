@@ -183,7 +183,7 @@ impl Postgres {
     pub(super) fn start_role_check(self: &Arc<Self>) {
         let now = self.clock.now();
         {
-            let mut last = self.roles_checked.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut last = self.roles_checked.lock();
             if last.is_some_and(|last| now.since(last) < CHECK_INTERVAL) {
                 return;
             }

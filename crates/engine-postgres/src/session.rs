@@ -1,9 +1,10 @@
 //! The agent's own connections to the database, over its unix socket.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -82,7 +83,7 @@ impl PgSession {
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = std::future::poll_fn(|cx| connection.poll_message(cx)).await {
                 if let AsyncMessage::Notice(n) = message {
-                    let mut heard = heard.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut heard = heard.lock();
                     if heard.len() < 100 {
                         heard.push(n.message().chars().take(1000).collect::<String>());
                     }
@@ -102,7 +103,7 @@ impl PgSession {
 
     /// The warnings that the database has sent in this session.
     pub(super) fn notices(&self) -> Vec<String> {
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.notices.lock().clone()
     }
 
     /// Runs statements without parameters.

@@ -40,7 +40,7 @@ impl VolumeBackups {
     /// Whether the copy's log is a part of a primary's log. A primary has compared the checksums before it
     /// streams. The numbers of the epochs do not prove this, because a reformed cluster may use one again.
     fn is_in_line(&self, volume: &Volume) -> bool {
-        let flow = self.0.open_state().replication.as_ref().map(|(_, flow)| flow.clone());
+        let flow = self.0.open.lock().replication.as_ref().map(|(_, flow)| flow.clone());
         volume.primary_epoch().is_some()
             || flow.is_some_and(|flow| *flow.borrow() == ReplicationState::Streaming)
     }

@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_description::Instance;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
@@ -156,7 +157,7 @@ impl Observation for VolumeEngine {
     }
 
     fn damage(&self) -> Option<String> {
-        let open = self.inner.open_state();
+        let open = self.inner.open.lock();
         open.volume.as_ref().map_or_else(|| open.damage.describe(), |volume| volume.damage().describe())
     }
 
@@ -165,7 +166,7 @@ impl Observation for VolumeEngine {
     }
 
     fn exit_reason(&self) -> Option<String> {
-        self.inner.open_state().end_reason.clone()
+        self.inner.open.lock().end_reason.clone()
     }
 
     fn exit_signal(&self) -> Option<i32> {
@@ -481,7 +482,8 @@ impl Diagnostics for VolumeEngine {
         let outside = Finding::warning(
             "the database writes files outside the volume",
             self.inner
-                .open_state()
+                .open
+                .lock()
                 .written_files
                 .outside
                 .iter()
@@ -492,7 +494,7 @@ impl Diagnostics for VolumeEngine {
         );
         let spec = self.inner.instance.spec();
         let unsynced =
-            self.inner.open_state().sync_watch.finding(spec.name()).filter(|_| !spec.runs_as_preset());
+            self.inner.open.lock().sync_watch.finding(spec.name()).filter(|_| !spec.runs_as_preset());
         Ok([found, outside, unsynced, super::host_name::diagnose(&volume, spec)]
             .into_iter()
             .flatten()

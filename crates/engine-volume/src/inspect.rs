@@ -12,7 +12,7 @@ use super::state::EngineState;
 
 impl EngineState {
     pub(super) fn inspect(&self) -> Inspection {
-        let open = self.open_state();
+        let open = self.open.lock();
         let process = *self.process.borrow();
         let copy = match &open.volume {
             Some(volume) if volume.is_corrupt() => CopyState::Incomplete,

@@ -84,7 +84,7 @@ impl EngineState {
     /// There is no space. Other errors do not stop a rebuild, because the old copy may be damaged.
     pub(super) async fn save_changes_before_rebuild(&self) -> Result<(), EngineError> {
         let (volume, _) = self.open_volume();
-        let found = self.open_state().diverged_log.clone();
+        let found = self.open.lock().diverged_log.clone();
         let (Some(volume), Some(found)) = (volume, found) else { return Ok(()) };
         kept_log::check_before_rebuild(self.save_changes(&volume, &found).await)
     }
@@ -95,7 +95,7 @@ impl EngineState {
     /// # Errors
     /// The old copy can't be removed.
     pub(super) async fn remove_old_copy(&self) -> Result<(), EngineError> {
-        let found = self.open_state().diverged_log.take();
+        let found = self.open.lock().diverged_log.take();
         let folder = found.map(|found| self.kept_folder(&found));
         let (paths, settings) = (self.paths.clone(), self.config.settings);
         // This work ends even if nobody waits for it any more. Otherwise the old copy would fill the disk.

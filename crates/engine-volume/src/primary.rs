@@ -26,7 +26,7 @@ impl EngineState {
         let _lock = self.operation_lock.lock().await;
         let failed = |why: String| EngineError::PromoteFailed { epoch, why };
         let volume = self.volume()?;
-        let serving = self.open_state().database.clone();
+        let serving = self.open.lock().database.clone();
         if let Some(serving) = serving {
             return if serving.epoch == epoch {
                 Ok(())
@@ -40,7 +40,7 @@ impl EngineState {
         self.paths.identity.remember(CopyId(volume.identity()));
         let serving = MountedDatabase::mount(epoch, volume, self.instance.clone(), &self.paths).await?;
         {
-            let mut open = self.open_state();
+            let mut open = self.open.lock();
             open.database = Some(Arc::clone(&serving));
             open.end_reason = None;
         }
@@ -50,7 +50,7 @@ impl EngineState {
             let why = run.run().await;
             // If the database was stopped or killed on purpose, the caller tears the volume down.
             if !run.is_stopping() {
-                this.open_state().end_reason = Some(why.clone());
+                this.open.lock().end_reason = Some(why.clone());
                 run.save_unsynced().await;
                 this.close_volume(&run.volume, Some(&run), &why).await;
             }
@@ -76,7 +76,7 @@ impl EngineState {
                 match spec.run_check(&spec.health.check).await {
                     Ok(answer) => {
                         (failures, since) = (0, None);
-                        let mut open = self.open_state();
+                        let mut open = self.open.lock();
                         open.hung_since = None;
                         open.problem = match answer {
                             CheckAnswer::Expected => None,
@@ -94,7 +94,7 @@ impl EngineState {
                         }
                         let since = *since.get_or_insert(asked);
                         tracing::warn!(%error, failures, "the database fails its health check");
-                        let mut open = self.open_state();
+                        let mut open = self.open.lock();
                         open.problem = Some(format!("the database fails its health check: {error}"));
                         if failures >= spec.health.failures {
                             open.hung_since = Some(since);
@@ -108,8 +108,8 @@ impl EngineState {
             loop {
                 let files = self.instance.written_files().await;
                 let (writes, syncs) = serving.volume.writes_and_syncs();
-                self.open_state().sync_watch.add(Activity { written: (writes, files.last_write), syncs });
-                self.open_state().written_files = files;
+                self.open.lock().sync_watch.add(Activity { written: (writes, files.last_write), syncs });
+                self.open.lock().written_files = files;
                 sleep(FILES_INTERVAL).await;
             }
         };
@@ -118,13 +118,13 @@ impl EngineState {
             () = watch_files => {}
             _ = up.wait_for(|u| *u != DatabaseStatus::Ready) => {}
         }
-        let mut open = self.open_state();
+        let mut open = self.open.lock();
         (open.hung_since, open.problem, open.written_files, open.sync_watch) = Default::default();
     }
 
     pub(super) async fn barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
         let failed = |why: String| EngineError::BarrierFailed { epoch, why };
-        let serving = self.open_state().database.clone().filter(|s| s.epoch == epoch);
+        let serving = self.open.lock().database.clone().filter(|s| s.epoch == epoch);
         let Some(serving) = serving else { return Err(failed("it does not lead this epoch".to_owned())) };
         let volume = self.volume()?;
         let (tell, told) = oneshot::channel();

@@ -40,14 +40,14 @@ impl EngineState {
         if let Some(why) = volume.close_reason() {
             // The disk has failed. Opening the volume again shows whether the copy is still usable.
             if volume.is_corrupt() {
-                self.open_state().copy = CopyState::Incomplete;
+                self.open.lock().copy = CopyState::Incomplete;
             }
             self.close_volume(&volume, None, &why).await;
             return Err(EngineError::NotRunning);
         }
         self.check_identity(&upstream.node, history)?;
         let own = own_history(&volume);
-        self.open_state().diverged_log = DivergedLog::find(&own, history);
+        self.open.lock().diverged_log = DivergedLog::find(&own, history);
         let common = history.common_prefix(&own);
         if common.is_none_or(|c| c.end < own.end) {
             let at = common.map_or(0, |c| c.end);
@@ -68,7 +68,7 @@ impl EngineState {
                 *receiver = LogReceiver::start(&self.log_threads, volume, self.neighbours()?, node, epoch);
             }
             let Some(f) = receiver.as_ref() else { return Err(EngineError::NotRunning) };
-            self.open_state().replication = Some((f.upstream.clone(), f.flow.clone()));
+            self.open.lock().replication = Some((f.upstream.clone(), f.flow.clone()));
             f.flow.clone()
         };
         let settled = flow.wait_for(|f| !matches!(f, ReplicationState::Connecting(_)));
@@ -145,7 +145,7 @@ impl EngineState {
             return Ok(());
         }
         let found = DivergedLog { own, fork: common, epoch: history.epoch };
-        self.open_state().diverged_log = Some(found.clone());
+        self.open.lock().diverged_log = Some(found.clone());
         let saved = self.save_changes(&volume, &found).await;
         // A copy whose log can't be read is damaged.
         saved.map_err(|e| if e.is_no_space() { e } else { EngineError::NeedsRebuild(e.chain()) })?;
@@ -163,14 +163,14 @@ impl EngineState {
         let _lock = self.operation_lock.lock().await;
         self.paths.finish()?;
         let (open, serving) = self.open_volume();
-        if serving.is_some() || self.open_state().copy == CopyState::Missing {
+        if serving.is_some() || self.open.lock().copy == CopyState::Missing {
             return Ok(false);
         }
         let room = self
             .open_storage(&self.paths.copy)?
             .disk_space()
             .map_err(EngineError::io("check the free space in", &self.paths.copy))?;
-        let was_too_little = self.open_state().too_little_space;
+        let was_too_little = self.open.lock().too_little_space;
         let is_too_little = was_too_little.is_some_and(|free| room.free < free.saturating_add(SPACE_NOISE));
         if !room.is_full(true) && !is_too_little {
             return Ok(false);
@@ -193,7 +193,7 @@ impl EngineState {
             paths.copy_log().remove_copy(&folder)
         });
         {
-            let mut open = self.open_state();
+            let mut open = self.open.lock();
             (open.copy, open.diverged_log, open.damage) = (CopyState::Missing, None, VolumeDamage::default());
         }
         removed.await.map(|()| true)
@@ -214,7 +214,7 @@ impl EngineState {
             Ok(taken) => taken,
             Err(error) => {
                 if error.is_no_space() || fresh.disk_space().is_ok_and(|room| room.is_full(false)) {
-                    self.open_state().too_little_space = Some(before.free);
+                    self.open.lock().too_little_space = Some(before.free);
                     // Otherwise the unfinished copy fills the disk until the next attempt.
                     remove_tree(&self.paths.fresh)?;
                 }
@@ -272,7 +272,7 @@ impl EngineState {
     /// Removes what an earlier attempt has left, and saves what only the old copy has. The caller holds the
     /// copy lock.
     pub(super) async fn prepare_rebuild(&self) -> Result<(), EngineError> {
-        self.open_state().too_little_space = None;
+        self.open.lock().too_little_space = None;
         self.paths.finish()?;
         self.refuse_foreign_data()?;
         let _lock = self.operation_lock.lock().await;
@@ -292,10 +292,10 @@ impl EngineState {
             self.close_volume(&open, serving.as_ref(), "a new copy replaces this copy").await;
         }
         self.paths.identity.replace(identity, || self.paths.swap())?;
-        self.open_state().copy = CopyState::Complete;
-        self.open_state().damage = VolumeDamage::default();
+        self.open.lock().copy = CopyState::Complete;
+        self.open.lock().damage = VolumeDamage::default();
         keep_old_copy(&self.paths.home, &self.paths.fresh, &self.paths.old)?;
-        self.open_state().diverged_log.take_if(|_| !self.paths.old.exists());
+        self.open.lock().diverged_log.take_if(|_| !self.paths.old.exists());
         Ok(())
     }
 

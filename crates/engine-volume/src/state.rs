@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_description::Instance;
 use trine_engine_core::common::measurement_runner::MeasurementRunner;
@@ -82,17 +83,13 @@ impl fmt::Debug for EngineState {
 }
 
 impl EngineState {
-    pub(super) fn open_state(&self) -> MutexGuard<'_, OpenState> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn open_volume(&self) -> (Option<Volume>, Option<Arc<MountedDatabase>>) {
-        let open = self.open_state();
+        let open = self.open.lock();
         (open.volume.clone(), open.database.clone())
     }
 
     pub(super) fn volume(&self) -> Result<Volume, EngineError> {
-        self.open_state().volume.clone().ok_or(EngineError::NotRunning)
+        self.open.lock().volume.clone().ok_or(EngineError::NotRunning)
     }
 
     /// Returns the open volume if this node is a standby.
@@ -128,7 +125,7 @@ impl EngineState {
             Err(VolumeError::Version { .. }) => CopyState::Complete,
             Err(_) => CopyState::Incomplete,
         };
-        self.open_state().copy = copy;
+        self.open.lock().copy = copy;
         Ok(ProcessState::Stopped)
     }
 
@@ -172,16 +169,16 @@ impl EngineState {
                 Err(error) => Err(EngineError::volume("make the first copy")(error)),
             }
         })?;
-        self.open_state().copy = CopyState::Complete;
+        self.open.lock().copy = CopyState::Complete;
         self.identity()?.ok_or_else(|| EngineError::NoCopy(self.paths.copy.clone()))
     }
 
     pub(super) async fn start(&self) -> Result<(), EngineError> {
         let lock = Arc::new(Arc::clone(&self.operation_lock).lock_owned().await);
-        if self.open_state().volume.is_some() {
+        if self.open.lock().volume.is_some() {
             return Ok(());
         }
-        if self.open_state().copy == CopyState::Missing {
+        if self.open.lock().copy == CopyState::Missing {
             return Err(EngineError::NoCopy(self.paths.copy.clone()));
         }
         // `Volume::open` changes the copy. If the identity can't be read, `Volume::open` says why.
@@ -189,14 +186,14 @@ impl EngineState {
             self.paths.identity.check(&self.paths.copy, found)?;
             self.paths.copy_log().settle().inspect_err(|error| {
                 if matches!(error, EngineError::IncompleteCopy { .. } | EngineError::StartFailed { .. }) {
-                    self.open_state().copy = CopyState::Incomplete;
+                    self.open.lock().copy = CopyState::Incomplete;
                 }
             })?;
         }
         let disk: Arc<dyn Storage> = Arc::new(self.open_storage(&self.paths.copy)?);
         match Opened::new(disk, self.config.settings, &lock).await {
             Ok(opened) => {
-                let (volume, mut open) = (opened.keep(), self.open_state());
+                let (volume, mut open) = (opened.keep(), self.open.lock());
                 volume.set_damage(std::mem::take(&mut open.damage));
                 open.volume = Some(volume);
                 drop(open);
@@ -206,7 +203,7 @@ impl EngineState {
             Err(error @ VolumeError::Damaged { .. }) => {
                 tracing::error!(%error, "this copy is damaged and can't be used");
                 let why = error.to_string();
-                self.open_state().copy = CopyState::Incomplete;
+                self.open.lock().copy = CopyState::Incomplete;
                 Err(EngineError::IncompleteCopy { path: self.paths.copy.clone(), why })
             }
             Err(error) => Err(EngineError::volume("open the volume")(error)),
@@ -220,7 +217,7 @@ impl EngineState {
             f.stop().await;
         }
         *receiver = None;
-        self.open_state().replication = None;
+        self.open.lock().replication = None;
     }
 
     pub(super) async fn seal(&self) -> Result<Position, EngineError> {
@@ -241,7 +238,7 @@ impl EngineState {
         why: &str,
     ) {
         let _one = self.close_lock.lock().await;
-        if !self.open_state().volume.as_ref().is_some_and(|open| open.is_same(volume)) {
+        if !self.open.lock().volume.as_ref().is_some_and(|open| open.is_same(volume)) {
             return;
         }
         if let Some(serving) = serving {
@@ -252,7 +249,7 @@ impl EngineState {
         self.stop_replication().await;
         let (closing, reason) = (volume.clone(), why.to_owned());
         blocking(move || closing.close_and_wait(&reason)).await;
-        let mut open = self.open_state();
+        let mut open = self.open.lock();
         open.database = None;
         open.volume = None;
         open.damage = volume.damage();

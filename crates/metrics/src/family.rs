@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 
@@ -31,21 +32,17 @@ impl<I: Instrument, const N: usize> Family<I, N> {
     /// The caller chooses the labels from a small set: every new combination stays until the agent ends.
     #[must_use]
     pub fn with(&self, labels: [&str; N]) -> I {
-        self.values().entry(labels.map(str::to_owned)).or_default().clone()
+        self.0.values.lock().entry(labels.map(str::to_owned)).or_default().clone()
     }
 
     /// Shows a value that somebody else updates.
     pub fn attach(&self, labels: [&str; N], value: I) {
-        self.values().insert(labels.map(str::to_owned), value);
-    }
-
-    fn values(&self) -> MutexGuard<'_, BTreeMap<[String; N], I>> {
-        self.0.values.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.values.lock().insert(labels.map(str::to_owned), value);
     }
 
     /// Copies the values, so that nobody waits until a scrape has written them.
     fn copy(&self) -> Vec<([String; N], I)> {
-        self.values().iter().map(|(labels, value)| (labels.clone(), value.clone())).collect()
+        self.0.values.lock().iter().map(|(labels, value)| (labels.clone(), value.clone())).collect()
     }
 
     fn pairs<'a>(&self, values: &'a [String; N]) -> Vec<(&'static str, &'a str)> {
@@ -87,7 +84,7 @@ impl<const N: usize> Family<Gauge, N> {
             gauge
         };
         let new = values.into_iter().map(|(labels, value)| (labels, gauge(value))).collect();
-        *self.values() = new;
+        *self.0.values.lock() = new;
     }
 }
 
@@ -135,7 +132,7 @@ impl<I: Instrument, const N: usize> EncodeMetric for Family<I, N> {
     }
 
     fn is_empty(&self) -> bool {
-        self.values().is_empty()
+        self.0.values.lock().is_empty()
     }
 }
 

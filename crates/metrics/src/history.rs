@@ -1,7 +1,8 @@
 //! The latest values of the series that the console draws.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::ring::{MAX_SERIES, Ring};
 use crate::{Metrics, Reading};
@@ -61,26 +62,22 @@ impl SeriesHistory {
     /// The names of all series, in Prometheus' notation without the labels `cluster` and `node`.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
-        self.kept().places.keys().cloned().collect()
+        self.0.lock().places.keys().cloned().collect()
     }
 
     /// Returns the values of these series from `since_ms` on. `step_s` is the length of the intervals in
     /// seconds: 1 or 15. `None`: there are no other intervals. A series that does not exist is left out.
     #[must_use]
     pub fn read(&self, names: &[String], step_s: u64, since_ms: u64) -> Option<SeriesPage> {
-        let kept = self.kept();
+        let kept = self.0.lock();
         let ring = kept.rings.iter().find(|ring| ring.step_ms == step_s.saturating_mul(1000))?;
         let values = |name: &String| Some((name.clone(), ring.since(*kept.places.get(name)?, since_ms).1));
         let series = names.iter().filter_map(values).collect();
         Some(SeriesPage { step_ms: ring.step_ms, from_ms: ring.since(0, since_ms).0, series })
     }
 
-    fn kept(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn add(&self, at_ms: u64, readings: impl IntoIterator<Item = (String, Reading)>) {
-        let mut kept = self.kept();
+        let mut kept = self.0.lock();
         let Kept { places, sums, at_ms: before, rings: [seconds, quarters] } = &mut *kept;
         let elapsed = at_ms.saturating_sub(std::mem::replace(before, at_ms)) as f64 / 1000.0;
         for ring in [&mut *seconds, &mut *quarters] {
@@ -201,7 +198,7 @@ mod tests {
             let all = (0..1000).map(|i| (format!("{i:0>200}"), Reading::Gauge(1.0)));
             history.add(START + second * 1000, all);
         }
-        let kept = history.kept();
+        let kept = history.0.lock();
         let names: usize = kept.places.keys().map(String::capacity).sum();
         let values: usize = kept.rings.iter().map(Ring::size).sum();
         assert_eq!(kept.places.len(), MAX_SERIES);

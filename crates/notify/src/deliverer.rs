@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::sync::Notify;
@@ -134,27 +135,23 @@ impl Deliverer {
 
     /// The number of notifications that wait, for each target.
     pub fn waiting(&self) -> impl Iterator<Item = (&str, usize)> {
-        self.lanes.iter().map(|lane| (lane.target.name.as_str(), lane.queue().len()))
+        self.lanes.iter().map(|lane| (lane.target.name.as_str(), lane.queue.lock().len()))
     }
 
     /// For each target for which notifications wait: the time of the oldest one
     /// ([`at_ms`](Notification::at_ms)).
     pub fn oldest_waiting(&self) -> impl Iterator<Item = (&str, u64)> {
         self.lanes.iter().filter_map(|lane| {
-            let at_ms = lane.queue().oldest()?.at_ms;
+            let at_ms = lane.queue.lock().oldest()?.at_ms;
             Some((lane.target.name.as_str(), at_ms))
         })
     }
 }
 
 impl Lane {
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn offer(&self, notification: &Arc<Notification>) {
         let wanted = self.target.wants(notification);
-        let dropped = self.queue().offer(notification, wanted, self.courier.now());
+        let dropped = self.queue.lock().offer(notification, wanted, self.courier.now());
         if let Some(dropped) = dropped {
             self.report_dropped(&dropped, DropReason::QueueFull);
         }
@@ -171,7 +168,7 @@ impl Lane {
         let mut random = StdRng::seed_from_u64(self.seed);
         let name = self.target.name.as_str();
         loop {
-            let step = self.queue().next(self.courier.now());
+            let step = self.queue.lock().next(self.courier.now());
             let job = match step {
                 Step::Send(job) => job,
                 Step::Wait(Some(time)) => {
@@ -192,7 +189,7 @@ impl Lane {
                 }
             }
             self.observer.attempted(name, result.is_ok());
-            let dropped = self.queue().finish(&job, result.is_ok(), self.courier.now(), random.random());
+            let dropped = self.queue.lock().finish(&job, result.is_ok(), self.courier.now(), random.random());
             if let Some(dropped) = dropped {
                 self.report_dropped(&dropped, DropReason::TooOld);
             }
@@ -231,7 +228,7 @@ async fn supervise(lane: Arc<Lane>) {
 
 /// The number up to which everything is done, for each target.
 fn delivered(lanes: &[Arc<Lane>]) -> BTreeMap<String, u64> {
-    lanes.iter().map(|lane| (lane.target.name.clone(), lane.queue().delivered())).collect()
+    lanes.iter().map(|lane| (lane.target.name.clone(), lane.queue.lock().delivered())).collect()
 }
 
 async fn report_progress(

@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
@@ -31,7 +32,7 @@ impl PendingConnections {
     pub fn add(&self, from: IpAddr, most: usize) -> PendingConnection {
         while self.count() >= most.max(1) && self.evict(Duration::ZERO) {}
         let (from, evicted) = (network_of(from), CancellationToken::new());
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let number = state.next;
         state.next += 1;
         state.count += 1;
@@ -43,7 +44,7 @@ impl PendingConnections {
     /// Closes the oldest connection from the network with the most connections. Only connections that are at
     /// least `least` old count. Returns false if there is none.
     pub fn evict(&self, least: Duration) -> bool {
-        let mut state = self.state();
+        let mut state = self.0.lock();
         let old = |of: &BTreeMap<u64, (Instant, _)>| {
             of.first_key_value().is_some_and(|(_, (at, _))| at.elapsed() >= least)
         };
@@ -62,11 +63,7 @@ impl PendingConnections {
     /// This is a method of its own so that the lock is released when it returns. Within a longer expression
     /// the lock would be held until the end of that expression.
     fn count(&self) -> usize {
-        self.state().count
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().count
     }
 }
 
@@ -100,7 +97,7 @@ impl PendingConnection {
 
     /// Marks the connection as authenticated. From now on it is not counted and is never closed to make room.
     pub fn mark_authenticated(&self) {
-        self.connections.state().remove(self.from, self.number);
+        self.connections.0.lock().remove(self.from, self.number);
     }
 }
 
@@ -149,7 +146,7 @@ mod tests {
         assert!(!connections.evict(Duration::from_secs(60)), "nobody has been here for so long");
         drop((other, many));
         assert!(!connections.evict(Duration::ZERO));
-        let state = connections.state();
+        let state = connections.0.lock();
         assert_eq!((state.count, state.from.len()), (0, 0));
     }
 }

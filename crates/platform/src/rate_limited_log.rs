@@ -1,9 +1,8 @@
 //! Limits the log messages that unknown clients can cause, so that they can't fill the disk.
 
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 /// Allows one message in each period, and counts the others.
@@ -23,7 +22,7 @@ impl RateLimitedLog {
     /// Returns `Some` if a message may be logged now. The value is the number of messages that were
     /// suppressed since the last one.
     pub fn allow(&self) -> Option<u64> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let now = Instant::now();
         if state.0.is_some_and(|last| now.duration_since(last) < self.period) {
             state.1 += 1;

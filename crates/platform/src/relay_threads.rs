@@ -3,11 +3,12 @@
 use std::fmt;
 use std::future::pending;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::sleep;
@@ -88,9 +89,9 @@ impl RelayThreads {
     /// Reserves a slot for one more session, on the thread with the fewest sessions.
     #[must_use]
     pub fn reserve(&self) -> RelaySlot {
-        match self.threads.iter().min_by_key(|thread| thread.worker().load.load(Relaxed)) {
+        match self.threads.iter().min_by_key(|thread| thread.worker.lock().load.load(Relaxed)) {
             Some(thread) => {
-                let Worker { handle, load, replaced } = thread.worker().clone();
+                let Worker { handle, load, replaced } = thread.worker.lock().clone();
                 load.fetch_add(1, Relaxed);
                 RelaySlot { handle, load: Some(load), replaced }
             }
@@ -136,10 +137,6 @@ impl RelayThread {
         Ok(Self { worker: Mutex::new(Worker::start(stop.clone())?), stop })
     }
 
-    fn worker(&self) -> MutexGuard<'_, Worker> {
-        self.worker.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn watch(&self, pool: &'static str, patience: Duration) {
         // For each thread that was replaced: a task that ends if the thread goes on.
         let mut hung: Vec<JoinHandle<()>> = Vec::new();
@@ -149,7 +146,7 @@ impl RelayThread {
             if hung.len() >= MAX_HUNG {
                 continue;
             }
-            let worker = self.worker().clone();
+            let worker = self.worker.lock().clone();
             let mut task = worker.handle.spawn(async {});
             if ends_within(&mut task, patience).await {
                 continue;
@@ -161,7 +158,7 @@ impl RelayThread {
                         "internal error: a thread hangs, and another one takes its place. The old thread may \
                          keep a processor busy until the agent is restarted"
                     );
-                    *self.worker() = next;
+                    *self.worker.lock() = next;
                     worker.replaced.cancel();
                     hung.push(task);
                 }

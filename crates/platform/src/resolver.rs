@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::select_ok;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -139,7 +140,7 @@ impl Resolver {
 
     /// Begins a lookup, unless one is in progress or has just begun. Returns the channel of the answers.
     fn look_up(&self, name: &str) -> watch::Sender<Answer> {
-        let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.names.lock();
         let record = names.entry(name.to_owned()).or_default();
         record.hung.retain(|lookup| !lookup.is_finished());
         // Each lookup that hangs doubles the wait for the next one, so the threads stay few.
@@ -249,7 +250,7 @@ mod tests {
         }
 
         async fn resolve(&self, _: &str) -> io::Result<Vec<IpAddr>> {
-            let answer = self.answer.lock().unwrap().clone();
+            let answer = self.answer.lock().clone();
             match answer.as_slice() {
                 [] => Err(io::Error::other("the name server is down")),
                 [0] => std::future::pending().await,
@@ -260,7 +261,7 @@ mod tests {
 
     /// Changes the answer of the name server, uses the name, and returns the address after the next lookup.
     async fn address_after(network: &TestNetwork, resolver: &Resolver, answer: &[u8]) -> io::Result<IpAddr> {
-        *network.answer.lock().unwrap() = answer.to_vec();
+        *network.answer.lock() = answer.to_vec();
         let host = "db1".parse().unwrap();
         sleep(LOOKUP_INTERVAL).await;
         let _ = resolver.ip_address(&host).await;

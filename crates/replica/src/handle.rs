@@ -1,10 +1,11 @@
 //! What the tasks of a read replica share.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use trine_endpoint::WireProtocol;
@@ -71,7 +72,7 @@ impl ReplicaHandle {
 
     /// Refuses new sessions from now on. Open sessions stay.
     pub fn drain(&self) {
-        self.facts().is_draining = true;
+        self.0.facts.lock().is_draining = true;
     }
 
     /// Notes that the primary's log ended at `end` at some time after `asked`, which is a moment of this
@@ -80,7 +81,7 @@ impl ReplicaHandle {
     /// An idle MariaDB, MySQL or volume ships nothing, so only this call keeps its replica from getting
     /// stale. The call also corrects the staleness on a machine whose clock is ahead.
     pub fn confirm_log_end(&self, end: Position, asked: Moment) {
-        let mut facts = self.facts();
+        let mut facts = self.0.facts.lock();
         if facts.history.as_ref().is_some_and(|history| history.contains(end)) {
             facts.freshness.confirm(end.offset, asked);
         }
@@ -96,7 +97,7 @@ impl ReplicaHandle {
     }
 
     pub(crate) async fn open_client(&self, origin: ClientOrigin) -> io::Result<ReplicaSession> {
-        let cancel = self.facts().sessions.child_token();
+        let cancel = self.0.facts.lock().sessions.child_token();
         Ok(ReplicaSession::new(self.connect(origin).await?, self.0.wire, cancel, self.0.forwarded.clone()))
     }
 
@@ -106,7 +107,7 @@ impl ReplicaHandle {
 
     pub(crate) async fn connect(&self, origin: ClientOrigin) -> io::Result<BoxStream> {
         let refusal = {
-            let mut facts = self.facts();
+            let mut facts = self.0.facts.lock();
             let draining = || "this read replica is being stopped".to_owned();
             self.refusal(&mut facts).or(facts.is_draining.then(draining))
         };
@@ -119,7 +120,7 @@ impl ReplicaHandle {
     /// Renews the [`condition`](Self::condition). `own_sessions` are those of the replica's port. If no
     /// session may go on, this method ends the forwarded ones and returns the reason.
     pub(crate) fn publish(&self, own_sessions: usize) -> Option<String> {
-        let mut facts = self.facts();
+        let mut facts = self.0.facts.lock();
         let refusal = self.refusal(&mut facts);
         let phase = match (&refusal, facts.visible) {
             _ if facts.is_draining => ReplicaPhase::Draining,
@@ -169,7 +170,7 @@ impl ReplicaHandle {
 
     /// Takes over the history of `tail`, and its marks from `from` up to `to`.
     pub(crate) fn note_log(&self, tail: &LogTail, from: u64, to: u64) {
-        let (mut facts, clock) = (self.facts(), &self.0.clock);
+        let (mut facts, clock) = (self.0.facts.lock(), &self.0.clock);
         if facts.history.as_ref() != Some(tail.history()) {
             facts.history = Some(tail.history().clone());
         }
@@ -177,25 +178,21 @@ impl ReplicaHandle {
     }
 
     pub(crate) fn set_visible(&self, visible: Option<u64>) {
-        self.facts().visible = visible;
+        self.0.facts.lock().visible = visible;
     }
 
     /// Ends the sessions, and forgets the log. The next log may have other content at the same offsets.
     pub(crate) fn close(&self) {
-        let mut facts = self.facts();
+        let mut facts = self.0.facts.lock();
         (facts.visible, facts.history, facts.freshness) = (None, None, Freshness::default());
         std::mem::take(&mut facts.sessions).cancel();
     }
 
     /// Sets what the replica waits for. A new text is logged.
     pub(crate) fn set_problem(&self, problem: Option<String>) {
-        let old = std::mem::replace(&mut self.facts().problem, problem.clone());
+        let old = std::mem::replace(&mut self.0.facts.lock().problem, problem.clone());
         if let Some(problem) = problem.filter(|new| old.as_ref() != Some(new)) {
             tracing::warn!(problem, "the replica does not follow the transaction log");
         }
-    }
-
-    fn facts(&self) -> MutexGuard<'_, Facts> {
-        self.0.facts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

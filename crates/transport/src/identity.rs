@@ -4,8 +4,9 @@ use std::fmt;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
@@ -196,13 +197,13 @@ impl Identity {
         successor.revocations = self.revocations.clone();
         successor.rotated = self.rotated.clone();
         self.shown.set(successor.shown.get());
-        *self.successor.write().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(successor));
+        *self.successor.write() = Some(Arc::new(successor));
     }
 
     /// This identity, or the one that has last [replaced](Self::replace) it.
     #[must_use]
     pub fn current(self: &Arc<Self>) -> Arc<Self> {
-        self.successor.read().unwrap_or_else(PoisonError::into_inner).as_ref().unwrap_or(self).clone()
+        self.successor.read().as_ref().unwrap_or(self).clone()
     }
 
     /// The name of the application protocol of calls.

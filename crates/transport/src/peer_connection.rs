@@ -7,8 +7,8 @@ use std::error::Error;
 use std::future::pending;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -16,6 +16,7 @@ use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{Ping, PingPong};
 use http::{Request, StatusCode, Uri};
+use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
@@ -155,7 +156,7 @@ impl PeerConnection {
         if self.received() != received_before {
             return false;
         }
-        let mut first_timeout = self.first_timeout.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut first_timeout = self.first_timeout.lock();
         let since = match *first_timeout {
             Some((until_then, since)) if until_then == received_before => since,
             _ => {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{StatusCode, Uri};
+use parking_lot::{Mutex, RwLock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -115,7 +116,7 @@ impl Peers {
 
     /// Replaces the list of addresses. Connections to nodes whose address stays the same are kept.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeName, HostPort>) {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write();
         let old = std::mem::take(&mut *peers);
         *peers = addresses
             .into_iter()
@@ -133,7 +134,7 @@ impl Peers {
     /// The nodes with a known address.
     #[must_use]
     pub fn names(&self) -> Vec<NodeName> {
-        self.peers.read().unwrap_or_else(PoisonError::into_inner).keys().cloned().collect()
+        self.peers.read().keys().cloned().collect()
     }
 
     /// Returns `true` if the node has a known address.
@@ -327,7 +328,7 @@ impl Peers {
     }
 
     fn peer(&self, node: &NodeName) -> Result<Arc<Peer>, CallError> {
-        let peers = self.peers.read().unwrap_or_else(PoisonError::into_inner);
+        let peers = self.peers.read();
         peers.get(node).cloned().ok_or_else(|| CallError::UnknownPeer(node.clone()))
     }
 
@@ -364,12 +365,8 @@ enum Current {
 }
 
 impl Peer {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn current(self: &Arc<Self>, peers: &Peers) -> Current {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match &*state {
             State::Up(connection) if !connection.is_closed() => return Current::Up(connection.clone()),
             // If the sender was dropped without a result, the task of the attempt ended with its runtime.
@@ -390,7 +387,7 @@ impl Peer {
             if let (Err(_), HostAddress::Name(name)) = (&outcome, &peer.address.host) {
                 resolver.doubt(name);
             }
-            *peer.state() = match &outcome {
+            *peer.state.lock() = match &outcome {
                 Ok(connection) => State::Up(connection.clone()),
                 Err(_) => State::Down,
             };
@@ -420,7 +417,7 @@ impl Peer {
 
     /// Stops using this connection for new calls. It closes when the last call in progress is over.
     fn retire(&self, connection: &PeerConnection) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if matches!(&*state, State::Up(current) if current.is_same(connection)) {
             *state = State::Down;
         }

@@ -7,8 +7,9 @@
 
 use std::fmt;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
@@ -86,7 +87,7 @@ impl ReplicaAcceptor {
     /// # Errors
     /// [`ReplicaAcceptorError`].
     pub fn trust(&self, ca_pem: &str) -> Result<(), ReplicaAcceptorError> {
-        *self.tls.write().unwrap_or_else(PoisonError::into_inner) = acceptor(ca_pem, self.shown.clone())?;
+        *self.tls.write() = acceptor(ca_pem, self.shown.clone())?;
         Ok(())
     }
 
@@ -108,7 +109,7 @@ impl ReplicaAcceptor {
     /// # Errors
     /// The other side is not the agent of a node of this cluster, or the connection has ended.
     pub async fn accept(&self, tcp: BoxStream) -> io::Result<Option<RequestedSession>> {
-        let acceptor = self.tls.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let acceptor = self.tls.read().clone();
         let mut tls = acceptor.accept(tcp).await?;
         // The authority has also signed the certificates of the databases.
         peer_name(tls.get_ref().1.peer_certificates(), &self.cluster_id).map_err(io::Error::other)?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, PoisonError, atomic::Ordering};
+use std::sync::{Arc, atomic::Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -121,8 +121,8 @@ impl Shared {
     fn flush_loop(&self) -> Result<(), VolumeError> {
         loop {
             let rest = |s: &mut State| !s.progress.closed && !s.is_flush_due();
-            let waited = self.flusher.wait_timeout_while(self.state(), FLUSH_INTERVAL, rest);
-            let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
+            self.flusher.wait_while_for(&mut state, rest, FLUSH_INTERVAL);
             let LogProgress { end, durable, closed, .. } = state.progress;
             drop(state);
             if closed {
@@ -141,8 +141,8 @@ impl Shared {
         loop {
             let end = {
                 let rest = |s: &mut State| !s.progress.closed && !s.new_segment;
-                let waited = self.maintainer.wait_timeout_while(self.state(), FLUSH_INTERVAL, rest);
-                let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+                let mut state = self.state.lock();
+                self.maintainer.wait_while_for(&mut state, rest, FLUSH_INTERVAL);
                 if state.progress.closed {
                     return Ok(());
                 }
@@ -170,10 +170,10 @@ impl Shared {
                 s.applier_idle = !s.progress.closed && !s.is_apply_possible();
                 s.applier_idle
             };
-            let state = self.applier.wait_while(self.state(), rest).unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
+            self.applier.wait_while(&mut state, rest);
             let early = |s: &mut State| !s.progress.closed && !s.is_apply_due();
-            let waited = self.applier.wait_timeout_while(state, self.tuning.apply_delay, early);
-            let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
+            self.applier.wait_while_for(&mut state, early, self.tuning.apply_delay);
             if state.progress.closed {
                 return Ok(());
             }
@@ -187,7 +187,7 @@ impl Shared {
     /// Applies a part of the log up to `commit`. Returns the end of this part. The parts are small, so that
     /// whoever waits for one of them can continue soon.
     pub(crate) fn apply_batch(&self, commit: u64) -> Result<u64, VolumeError> {
-        let mut files = self.applied_state();
+        let mut files = self.applied_state.lock();
         let files = &mut *files;
         let upto = self.batch_end(files.at, commit)?;
         self.journal.save_applied(upto)?;
@@ -215,7 +215,7 @@ impl Shared {
             }
             for ino in gone {
                 dirty.remove(&ino);
-                self.damage().clear(ino, &(0..u64::MAX));
+                self.damage.lock().clear(ino, &(0..u64::MAX));
                 let removed = self.storage.remove(CopyFile::Object(ino)).and_then(|()| self.sums.remove(ino));
                 removed.map_err(self.failed("remove a file's content in"))?;
             }
@@ -230,7 +230,7 @@ impl Shared {
         })?;
         let applied = files.at.lsn;
         files.pending.take_if(|_| applied >= self.opened_at());
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.progress.applied = applied;
         if let Some(primary) = state.primary.as_mut() {
             primary.unapplied.remove_applied(applied);
@@ -260,7 +260,7 @@ impl Shared {
             self.sums.raise_version(ino, size)?;
         }
         let wrong = self.sums.change((op, mark), (ino, &range), size, merges)?;
-        self.damage().clear(ino, &replaced_sectors(&range, size));
+        self.damage.lock().clear(ino, &replaced_sectors(&range, size));
         // Before that, a later operation may have changed these sectors.
         if mark.lsn > self.opened_at() {
             self.note_damaged_sectors(ino, &wrong);
@@ -287,8 +287,8 @@ impl Shared {
 
     /// Hands over a new checkpoint to be written, if one is due and the previous one is finished.
     fn checkpoint_if_due(&self, ready: &SyncSender<CheckpointData>) -> Result<(), VolumeError> {
-        let is_low = self.state().disk_space.is_low();
-        let (mut files, last) = (self.applied_state(), self.checkpoint_lsn.load(Ordering::Acquire));
+        let is_low = self.state.lock().disk_space.is_low();
+        let (mut files, last) = (self.applied_state.lock(), self.checkpoint_lsn.load(Ordering::Acquire));
         // Only a checkpoint frees a file of the log.
         let frees_log = files.at.lsn / self.tuning.segment_size > last / self.tuning.segment_size;
         if files.at.lsn < last + self.tuning.checkpoint_interval && !(is_low && frees_log) {
@@ -314,7 +314,7 @@ impl Shared {
         let marks = self.journal.marks();
         let checkpoint =
             Checkpoint::new(self.identity, files.at, files.lineage.clone(), marks, files.tree.clone());
-        let sums = self.sums.state().clone();
+        let sums = self.sums.state.lock().clone();
         Ok(CheckpointData {
             bytes: checkpoint.to_bytes_with(&sums)?,
             at: files.at.lsn,
@@ -345,17 +345,17 @@ impl Shared {
     /// then has nothing to apply. If the volume was closed because of an error, this writes nothing and
     /// returns an error, because the state of the files is unknown.
     pub(crate) fn final_checkpoint(&self) -> Result<(), VolumeError> {
-        if self.state().failed {
+        if self.state.lock().failed {
             return Err(VolumeError::Closed);
         }
         loop {
-            let upto = self.state().apply_limit();
-            if self.applied_state().at.lsn >= upto {
+            let upto = self.state.lock().apply_limit();
+            if self.applied_state.lock().at.lsn >= upto {
                 break;
             }
             self.apply_batch(upto)?;
         }
-        let pending = self.prepare_checkpoint(&self.applied_state())?;
+        let pending = self.prepare_checkpoint(&self.applied_state.lock())?;
         if pending.at == self.checkpoint_lsn.load(Ordering::Acquire) && pending.dirty.is_empty() {
             return Ok(());
         }

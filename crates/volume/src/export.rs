@@ -34,7 +34,7 @@ impl Volume {
         let shared = &self.shared;
         let end = shared.journal.end().lsn;
         let (mut tree, at) = {
-            let files = shared.applied_state();
+            let files = shared.applied_state.lock();
             (files.tree.clone(), files.at)
         };
         redo(shared, at, end, |op, mark| {
@@ -74,13 +74,13 @@ impl Volume {
         let end = shared.journal.end().lsn;
         self.set_commit(end);
         loop {
-            let applied = shared.applied_state().at.lsn;
+            let applied = shared.applied_state.lock().at.lsn;
             if applied >= end {
                 break;
             }
             shared.apply_batch(end)?;
         }
-        let tree = shared.applied_state().tree.clone();
+        let tree = shared.applied_state.lock().tree.clone();
         for (name, ino) in names(&tree) {
             let path = to.join(name);
             let made = match tree.get(ino).map(|inode| &inode.what) {

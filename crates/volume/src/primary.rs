@@ -1,6 +1,5 @@
 //! The primary's copy, as the storage of a mount.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use rustix::io::Errno;
@@ -52,17 +51,17 @@ impl Volume {
         let behind = shared.settings.retain / 2;
         let full =
             |s: &mut State| !s.progress.closed && s.progress.end > s.progress.applied.saturating_add(behind);
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         if full(&mut state) {
             let end = state.progress.end;
             shared.apply_soon(&mut state, end);
-            state = shared.applied.wait_while(state, full).unwrap_or_else(PoisonError::into_inner);
+            shared.applied.wait_while(&mut state, full);
         }
         drop(state);
         // The state is never locked while this thread waits for the disk. A disk that hangs must not block
         // others that read the state or close the volume.
-        let one = shared.lock_writes();
-        let state = shared.state();
+        let one = shared.write_lock.lock();
+        let state = shared.state.lock();
         let primary = state.primary.as_ref().filter(|_| !state.progress.closed).ok_or(Errno::IO)?;
         let (op, answer) = make(&primary.tree)?;
         let (size, new_file) = (bytes_needed(&op), needs_file(&op, &primary.tree));
@@ -86,7 +85,7 @@ impl Volume {
         // Every refusal comes before the first change, so that the tree and the log never differ.
         let written = match shared.journal.stage(&op) {
             Ok(staged) => {
-                let mut state = shared.state();
+                let mut state = shared.state.lock();
                 let primary = state.primary.as_mut().ok_or(Errno::IO)?;
                 primary.tree.apply(&op)?;
                 primary.comparisons.mark_changed(&op);
@@ -106,7 +105,7 @@ impl Volume {
                 return Err(Errno::IO);
             }
         };
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         // The data is written twice: to the log and to the file's content.
         state.disk_space.free = state.disk_space.free.saturating_sub(2 * if fits { size } else { logged });
         state.progress.end = mark.lsn;
@@ -119,7 +118,7 @@ impl Volume {
 
 impl MountBackend for Volume {
     fn with_tree<T>(&self, read: impl FnOnce(&Tree) -> T) -> T {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         match &state.primary {
             Some(primary) => read(&primary.tree),
             None => read(&Tree::default()),
@@ -146,7 +145,7 @@ impl MountBackend for Volume {
 
     fn read(&self, ino: Ino, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
         let shared = &self.shared;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         let primary = state.primary.as_ref().ok_or(Errno::IO)?;
         let size = primary.tree.size(ino).ok_or(Errno::NOENT)?;
         let len = usize::try_from(size.saturating_sub(offset)).unwrap_or(usize::MAX).min(len);
@@ -155,7 +154,7 @@ impl MountBackend for Volume {
         if last > state.progress.applied {
             shared.apply_soon(&mut state, last);
             let early = |s: &mut State| !s.progress.closed && s.progress.applied < last;
-            state = shared.applied.wait_while(state, early).unwrap_or_else(PoisonError::into_inner);
+            shared.applied.wait_while(&mut state, early);
         }
         if state.progress.closed {
             return Err(Errno::IO);
@@ -175,7 +174,7 @@ impl MountBackend for Volume {
     fn sync(&self, done: Box<dyn FnOnce(Result<(), Errno>) + Send>) {
         let shared = &self.shared;
         shared.syncs.fetch_add(1, Ordering::Relaxed);
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         let end = state.progress.end;
         if state.progress.closed || state.primary.is_none() {
             drop(state);
@@ -190,7 +189,7 @@ impl MountBackend for Volume {
     }
 
     fn pace(&self, len: usize, done: impl FnOnce(Result<(), Errno>) + Send + 'static) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let progress = state.progress;
         let lsn = progress.end.saturating_sub(if len >= BULK_WRITE { BULK_BACKLOG } else { BACKLOG });
         if progress.closed || lsn <= progress.commit {
@@ -201,7 +200,7 @@ impl MountBackend for Volume {
     }
 
     fn usable_space(&self) -> DiskSpace {
-        self.shared.state().common_disk_space().without_reserve()
+        self.shared.state.lock().common_disk_space().without_reserve()
     }
 }
 

@@ -1,9 +1,10 @@
 //! The state that an open volume, its threads and its streams share.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 
+use parking_lot::{Condvar, Mutex};
 use tokio::sync::watch;
 use trine_platform::{BootClock, Clock as _};
 
@@ -57,18 +58,6 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn lock_writes(&self) -> MutexGuard<'_, ()> {
-        self.write_lock.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(crate) fn applied_state(&self) -> MutexGuard<'_, AppliedState> {
-        self.applied_state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn opened_at(&self) -> u64 {
         self.opened_at.load(Ordering::Acquire)
     }
@@ -120,11 +109,11 @@ impl Shared {
 
     pub(crate) fn flush(&self) -> Result<(), VolumeError> {
         // After a disk error no progress is reported.
-        if self.state().failed {
+        if self.state.lock().failed {
             return Err(VolumeError::Closed);
         }
         self.journal.flush().inspect_err(|e| self.close_after_error(e))?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // Uses the current end: the flushed log may have been truncated since, and replaced by other log.
         state.progress.durable = self.journal.durable().min(state.progress.end);
         let done = state.advance_commit(BootClock.now());
@@ -144,7 +133,7 @@ impl Shared {
     }
 
     pub(crate) fn close(&self, why: &str) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let done = state.close(why);
         self.publish(&mut state);
         drop(state);
@@ -160,9 +149,9 @@ impl Shared {
         ) {
             tracing::error!(%error, "the volume is closed after an error");
             if matches!(error, VolumeError::Damaged { .. } | VolumeError::Diverged { .. }) {
-                self.state().corrupt = true;
+                self.state.lock().corrupt = true;
             }
-            self.state().failed = true;
+            self.state.lock().failed = true;
             self.close(&error.to_string());
         }
     }
@@ -184,7 +173,7 @@ impl Shared {
             place: self.storage.place(),
             source,
         })?;
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let full = space.is_full(state.disk_full);
         let news = state.disk_space.rounded() != space.rounded() || state.disk_full != full;
         (state.disk_space, state.disk_full) = (space, full);
@@ -198,7 +187,7 @@ impl Shared {
     pub(crate) fn first_needed(&self) -> u64 {
         let first = self.journal.start();
         // A reader that pins the log from now on needs it only from the checkpoint on.
-        let state = self.state();
+        let state = self.state.lock();
         let pinned = state.pins.values().min().copied().unwrap_or(u64::MAX);
         let end = state.progress.end;
         // If space is tight, each call releases half of the log, until there is enough space.

@@ -17,7 +17,7 @@ impl Volume {
     pub fn receive(&self, bytes: &[u8]) -> Result<usize, VolumeError> {
         let shared = &self.shared;
         {
-            let state = shared.state();
+            let state = shared.state.lock();
             if state.progress.closed || state.primary.is_some() {
                 return Err(VolumeError::Closed);
             }
@@ -32,7 +32,7 @@ impl Volume {
         });
         let done = done.inspect_err(|e| shared.close_unless_disk_full(e))?;
         let end = shared.journal.end().lsn;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.lineage = lineage;
         state.progress.end = end;
         state.apply_wanted = state.apply_wanted.max(apply_wanted);
@@ -45,7 +45,7 @@ impl Volume {
     /// Returns the progress of this copy, for the primary.
     #[must_use]
     pub fn standby_ack(&self) -> StandbyAck {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         StandbyAck { received: state.progress.end, durable: state.progress.durable, room: state.disk_space }
     }
 
@@ -57,7 +57,7 @@ impl Volume {
 
     /// Records that the primary has acknowledged the log up to `commit`.
     pub fn set_commit(&self, commit: u64) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let commit = commit.min(state.progress.end);
         if commit > state.progress.commit && state.primary.is_none() {
             state.progress.commit = commit;
@@ -72,20 +72,20 @@ impl Volume {
     /// [`VolumeError::Invalid`]: no entry ends at `to`, or this copy writes the log. The errors of the disk.
     pub fn truncate(&self, to: u64) -> Result<(), VolumeError> {
         let shared = &self.shared;
-        let files = shared.applied_state();
+        let files = shared.applied_state.lock();
         // After a restart, the files can be ahead of the checkpoint. The log's control file says how far.
         let applied = files.at.lsn.max(shared.journal.applied());
         if applied > to {
             return Err(VolumeError::AlreadyApplied { to, applied });
         }
-        if shared.state().primary.is_some() {
+        if shared.state.lock().primary.is_some() {
             return Err(VolumeError::Invalid("a request to truncate the log that this node writes"));
         }
         let check =
             shared.journal.checksum_at(to)?.ok_or(VolumeError::Invalid("an LSN where no entry ends"))?;
         shared.journal.truncate(LogMark { lsn: to, check }).inspect_err(|e| shared.close_after_error(e))?;
         shared.opened_at.fetch_min(to, Ordering::AcqRel);
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.lineage.cut(to);
         state.progress.end = to;
         state.progress.durable = state.progress.durable.min(to);

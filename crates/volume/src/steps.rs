@@ -49,9 +49,9 @@ impl SteppedVolume {
     /// The errors of the thread that does this work. They close the volume.
     pub fn apply(&self) -> Result<bool, VolumeError> {
         let shared = &self.volume.shared;
-        let progress = shared.state().progress;
+        let progress = shared.state.lock().progress;
         let upto = progress.commit.min(progress.durable);
-        let from = shared.applied_state().at.lsn;
+        let from = shared.applied_state.lock().at.lsn;
         if upto <= from {
             return Ok(false);
         }
@@ -64,7 +64,7 @@ impl SteppedVolume {
     /// The errors of the thread that does this work. They close the volume.
     pub fn begin_checkpoint(&self) -> Result<PendingCheckpoint, VolumeError> {
         let shared = &self.volume.shared;
-        let mut files = shared.applied_state();
+        let mut files = shared.applied_state.lock();
         let pending = self.check(shared.prepare_checkpoint(&files))?;
         files.dirty.clear();
         Ok(PendingCheckpoint(pending))

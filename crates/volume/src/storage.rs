@@ -7,8 +7,9 @@ use std::io;
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, SeekFrom, seek};
 use rustix::io::Errno;
 use trine_platform::if_found;
@@ -231,10 +232,6 @@ impl DirectoryStorage {
         }
     }
 
-    fn open_files(&self) -> MutexGuard<'_, HashMap<CopyFile, Arc<File>>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the open file, or `None` if the file is missing.
     fn open_existing(&self, part: CopyFile) -> io::Result<Option<Arc<File>>> {
         self.open_file(part, OpenOptions::new().read(true).write(true))
@@ -255,7 +252,7 @@ impl DirectoryStorage {
     fn open_file(&self, part: CopyFile, how: &OpenOptions) -> io::Result<Option<Arc<File>>> {
         // The lock is held while the file is opened. Otherwise a rename in between could leave the old file
         // in the table under the new file's name.
-        let mut open = self.open_files();
+        let mut open = self.open.lock();
         if let Some(file) = open.get(&part) {
             return Ok(Some(file.clone()));
         }
@@ -369,7 +366,7 @@ impl Storage for DirectoryStorage {
     }
 
     fn rename(&self, from: CopyFile, to: CopyFile) -> io::Result<()> {
-        let mut open = self.open_files();
+        let mut open = self.open.lock();
         open.remove(&from);
         open.remove(&to);
         fs::rename(self.file_path(from), self.file_path(to))
@@ -379,7 +376,7 @@ impl Storage for DirectoryStorage {
         // Freeing a large file takes long, and every write to the log needs the lock. A file is freed when it
         // is last closed, so this handle outlives the lock.
         let _freed_last = File::open(self.file_path(part));
-        let mut open = self.open_files();
+        let mut open = self.open.lock();
         open.remove(&part);
         if_found(fs::remove_file(self.file_path(part))).map(drop)
     }

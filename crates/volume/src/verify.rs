@@ -47,7 +47,7 @@ impl Shared {
                 self.sums.forget(ino, &range);
                 let read = self.sums.read(ino, &range, &mut content);
                 // The primary repairs a standby's copy, which is much cheaper than a new one.
-                if self.state().primary.is_some() {
+                if self.state.lock().primary.is_some() {
                     self.note_read(ino, &range, &read);
                 }
                 match read.and_then(|read| read.checked(ino)) {
@@ -94,7 +94,7 @@ impl Shared {
         if found.is_empty() {
             return;
         }
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let answered = match state.primary.as_mut() {
             Some(primary) => {
                 found.into_iter().for_each(|(lsn, found)| primary.comparisons.add_own(lsn, found));
@@ -155,7 +155,7 @@ impl Volume {
 
     /// Records the result that a standby reports.
     pub(crate) fn add_digest(&self, node: &NodeName, lsn: u64, found: CopyDigest) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         let Some(primary) = state.primary.as_mut() else { return };
         primary.comparisons.add_standby(node, lsn, found);
         let answered = primary.comparisons.take_finished();
@@ -172,8 +172,8 @@ impl Volume {
     pub fn repair(&self, lsn: u64, majority_hash: u64) -> Result<bool, VolumeError> {
         let shared = &self.shared;
         // Nothing else is written from here on, so the region stays as it was checked.
-        let one = shared.lock_writes();
-        let watch = shared.state().primary.as_mut().and_then(|l| l.comparisons.differing.remove(&lsn));
+        let one = shared.write_lock.lock();
+        let watch = shared.state.lock().primary.as_mut().and_then(|l| l.comparisons.differing.remove(&lsn));
         let Some(TrackedRegion { region: Region::Content { ino, offset, len }, changed: false }) = watch
         else {
             return Ok(false);
@@ -198,6 +198,6 @@ impl Volume {
 
     /// Returns the results of this copy since the last call, to be sent to the primary.
     pub(crate) fn take_digests(&self) -> Vec<(u64, CopyDigest)> {
-        std::mem::take(&mut self.shared.state().digests)
+        std::mem::take(&mut self.shared.state.lock().digests)
     }
 }

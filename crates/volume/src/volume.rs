@@ -2,9 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::watch;
 use trine_platform::{BootClock, Clock as _};
 use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
@@ -111,7 +112,7 @@ impl Volume {
             place: shared.storage.place(),
             source,
         })?;
-        *shared.threads.lock().unwrap_or_else(PoisonError::into_inner) = threads;
+        *shared.threads.lock() = threads;
         Ok(this)
     }
 
@@ -206,7 +207,7 @@ impl Volume {
     /// The position of this copy: the end of its log.
     #[must_use]
     pub fn position(&self) -> Position {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.lineage.position(state.progress.end)
     }
 
@@ -214,14 +215,14 @@ impl Volume {
     /// while the log grows.
     #[must_use]
     pub fn lineage_and_end(&self) -> (Lineage, u64) {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         (state.lineage.clone(), state.progress.end)
     }
 
     /// The epochs in the log.
     #[must_use]
     pub fn lineage(&self) -> Lineage {
-        self.shared.state().lineage.clone()
+        self.shared.state.lock().lineage.clone()
     }
 
     /// The end of the log.
@@ -251,7 +252,7 @@ impl Volume {
     /// Why the volume was closed. `None` if the volume is open.
     #[must_use]
     pub fn close_reason(&self) -> Option<String> {
-        self.shared.state().close_reason.clone()
+        self.shared.state.lock().close_reason.clone()
     }
 
     /// Waits until the volume is closed, and returns the reason.
@@ -266,38 +267,38 @@ impl Volume {
     /// Whether the volume was closed because the copy is damaged, or differs from the primary's copy.
     #[must_use]
     pub fn is_corrupt(&self) -> bool {
-        self.shared.state().corrupt
+        self.shared.state.lock().corrupt
     }
 
     /// The epoch in which this copy writes the log. `None` if this copy does not write the log.
     #[must_use]
     pub fn primary_epoch(&self) -> Option<Epoch> {
-        self.shared.state().primary.as_ref().map(|l| l.epoch)
+        self.shared.state.lock().primary.as_ref().map(|l| l.epoch)
     }
 
     /// The standbys that take the log from this copy, with their progress.
     #[must_use]
     pub fn standbys(&self) -> BTreeMap<NodeName, VolumeStandby> {
-        self.shared.state().primary.as_ref().map(|l| l.standbys.clone()).unwrap_or_default()
+        self.shared.state.lock().primary.as_ref().map(|l| l.standbys.clone()).unwrap_or_default()
     }
 
     /// The standbys that this primary can rely on: they are not far behind and have disk space. Standbys
     /// without disk space are included only if there are too few others.
     #[must_use]
     pub fn usable_standbys(&self) -> BTreeMap<NodeName, VolumeStandby> {
-        self.shared.state().usable_standbys(BootClock.now())
+        self.shared.state.lock().usable_standbys(BootClock.now())
     }
 
     /// Whether this copy takes no log because the disk of this node has too little space.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
-        self.shared.state().disk_full
+        self.shared.state.lock().disk_full
     }
 
     /// The space on this node's disk.
     #[must_use]
     pub fn disk_space(&self) -> DiskSpace {
-        self.shared.state().disk_space
+        self.shared.state.lock().disk_space
     }
 
     /// The amount of data in the volume's files.
@@ -310,17 +311,17 @@ impl Volume {
                 files: all.files + 1,
             })
         };
-        if let Some(primary) = &self.shared.state().primary {
+        if let Some(primary) = &self.shared.state.lock().primary {
             return of(&primary.tree);
         }
-        of(&self.shared.applied_state().tree)
+        of(&self.shared.applied_state.lock().tree)
     }
 
     /// Returns how long the database's syncs have taken on average since the last call. If one of them still
     /// waits and none has ended, this is the time that it has waited so far. `None`: there was no sync.
     #[must_use]
     pub fn take_sync_times(&self) -> Option<SyncTimes> {
-        self.shared.state().sync_timer.take(BootClock.now())
+        self.shared.state.lock().sync_timer.take(BootClock.now())
     }
 
     /// How many writes from the kernel's cache, and how many syncs, this open copy was asked for.
@@ -337,7 +338,7 @@ impl Volume {
     /// `epoch`. [`VolumeError::Closed`]. The errors of the disk.
     pub fn promote(&self, epoch: Epoch) -> Result<(), VolumeError> {
         let shared = &self.shared;
-        let files = shared.applied_state();
+        let files = shared.applied_state.lock();
         let mut tree = files.tree.clone();
         let mut unapplied = Unapplied::default();
         let end = shared.journal.end().lsn;
@@ -346,9 +347,9 @@ impl Volume {
             tree.apply(op).map(drop).map_err(|errno| shared.differs(mark, errno))
         })?;
         drop(files);
-        let one = shared.lock_writes();
+        let one = shared.write_lock.lock();
         {
-            let state = shared.state();
+            let state = shared.state.lock();
             if state.progress.closed {
                 return Err(VolumeError::Closed);
             }
@@ -359,7 +360,7 @@ impl Volume {
         let op = Op::Epoch { epoch };
         let mark = shared.journal.append(&op).inspect_err(|error| shared.close_unless_disk_full(error))?;
         tree.apply(&op).map_err(|errno| shared.differs(mark, errno))?;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.lineage.begin(epoch, end);
         state.progress.end = mark.lsn;
         state.primary = Some(PrimaryState {
@@ -378,7 +379,7 @@ impl Volume {
     /// Sets the sync rule: which standbys must have the log before it is acknowledged.
     pub fn set_sync(&self, setting: &SyncSetting) {
         let shared = &self.shared;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.setting = setting.clone();
         let done = state.advance_commit(BootClock.now());
         shared.publish(&mut state);
@@ -404,7 +405,7 @@ impl Volume {
         op: &Op<'_>,
         then: impl FnOnce(&mut State, LogMark),
     ) -> Result<(), VolumeError> {
-        self.append_locked(&self.shared.lock_writes(), op, then)
+        self.append_locked(&self.shared.write_lock.lock(), op, then)
     }
 
     /// Like [`Volume::append_op`], for a caller that holds [`Shared::lock_writes`] already.
@@ -416,11 +417,11 @@ impl Volume {
     ) -> Result<(), VolumeError> {
         let shared = &self.shared;
         let leads = |state: &State| state.primary.is_some() && !state.progress.closed;
-        if !leads(&shared.state()) {
+        if !leads(&shared.state.lock()) {
             return Err(VolumeError::Closed);
         }
         let mark = shared.journal.append(op).inspect_err(|error| shared.close_unless_disk_full(error))?;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.progress.end = mark.lsn;
         // If the volume was closed meanwhile, nobody would notify a new waiter.
         if !leads(&state) {
@@ -474,7 +475,7 @@ impl Volume {
     }
 
     fn with_standbys(&self, epoch: Epoch, change: impl FnOnce(&mut State)) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.primary.as_ref().is_none_or(|l| l.epoch != epoch) {
             return;
         }
@@ -487,7 +488,7 @@ impl Volume {
 
     /// Records that a stream to a standby has ended.
     pub(crate) fn remove_standby(&self, node: &NodeName, epoch: Epoch, stream: u64) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.primary.as_ref().is_none_or(|l| l.epoch != epoch) || !state.remove_standby(node, stream) {
             return;
         }
@@ -505,7 +506,7 @@ impl Volume {
     /// call.
     pub(crate) fn pin(&self) -> u64 {
         let shared = &self.shared;
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.last_id += 1;
         let number = state.last_id;
         state.pins.insert(number, shared.checkpoint_lsn.load(Ordering::Acquire));
@@ -513,7 +514,7 @@ impl Volume {
     }
 
     pub(crate) fn unpin(&self, number: u64) {
-        self.shared.state().pins.remove(&number);
+        self.shared.state.lock().pins.remove(&number);
     }
 
     /// Closes the volume. From now on it accepts no change and answers no read. Everybody who waits gets an
@@ -526,9 +527,8 @@ impl Volume {
     pub fn close_and_wait(&self, why: &str) {
         self.close(why);
         // Waits for a write that was under way when the volume was closed.
-        drop(self.shared.lock_writes());
-        let threads =
-            std::mem::take(&mut *self.shared.threads.lock().unwrap_or_else(PoisonError::into_inner));
+        drop(self.shared.write_lock.lock());
+        let threads = std::mem::take(&mut *self.shared.threads.lock());
         for thread in threads {
             let _ = thread.join();
         }

@@ -5,10 +5,10 @@
 //! the reserve, and the next `fsync` fails although nothing is lost. This tells the database to stop.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::io::Errno;
 use trine_platform::{BootClock, Clock as _};
 use trine_protocol::Moment;
@@ -48,7 +48,7 @@ impl std::fmt::Debug for WaitingWrites {
 
 impl Volume {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.shared.waiting_writes.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.waiting_writes.0.lock()
     }
 
     /// Whether writes of the database wait for disk space.

@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use trine_platform::network_of;
 use trine_protocol::Moment;
 
@@ -34,7 +34,7 @@ impl FailedLogins {
         is_right: impl FnOnce() -> bool,
     ) -> Result<bool, Duration> {
         let from = network_of(from);
-        let mut networks = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut networks = self.0.lock();
         let recovery = networks.get(&from).map_or(Duration::ZERO, |until| now.until(*until));
         let wait = recovery.saturating_sub(DELAY * (MAX_FAILURES - 1));
         if !wait.is_zero() {
@@ -91,6 +91,6 @@ mod tests {
             let from = IpAddr::V4(i.into());
             assert_eq!(logins.attempt(from, Moment::ZERO, || false), Ok(false));
         }
-        assert_eq!(logins.0.lock().unwrap().len(), MAX_NETWORKS);
+        assert_eq!(logins.0.lock().len(), MAX_NETWORKS);
     }
 }

@@ -1,7 +1,8 @@
 //! What must not be accepted again: used login codes.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+
+use parking_lot::Mutex;
 
 /// The identities that this node no longer accepts, each until it would expire anyway. Only signed identities
 /// come here, so strangers can't fill this list.
@@ -11,7 +12,7 @@ pub(super) struct UsedIds(Mutex<BTreeMap<String, u64>>);
 impl UsedIds {
     /// Adds an identity, which expires at `until_ms`. Returns `false` if the identity is already in the list.
     pub(super) fn add(&self, id: String, until_ms: u64, now_ms: u64) -> bool {
-        let mut ids = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ids = self.0.lock();
         ids.retain(|_, until| *until > now_ms);
         ids.insert(id, until_ms).is_none()
     }

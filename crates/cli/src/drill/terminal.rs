@@ -1,9 +1,9 @@
 //! Shows a drill in the terminal, and hands its results to the cluster.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use trine_api::{DrillStepStatus, FinishedDrill};
 use trine_drill::{DrillObserver, DrillReport, DrillStage};
 
@@ -28,7 +28,7 @@ impl Terminal {
         took: Duration,
         command: Option<&str>,
     ) -> FinishedDrill {
-        let mut steps = self.steps.into_inner().unwrap_or_else(PoisonError::into_inner);
+        let mut steps = self.steps.into_inner();
         if let Some(command) = command {
             let texts = (steps.iter_mut().map(|step| &mut step.text))
                 .chain(report.steps.iter_mut().map(|step| &mut step.what))
@@ -51,11 +51,11 @@ impl DrillObserver for Terminal {
             DrillStage::Verification | DrillStage::CleanUp => {}
         }
         let step = DrillStepStatus { text: stage.to_string(), ok: None, ms: None };
-        self.steps.lock().unwrap_or_else(PoisonError::into_inner).push(step);
+        self.steps.lock().push(step);
     }
 
     fn ended(&self, _: &DrillStage, is_good: bool, took: Duration) {
-        if let Some(step) = self.steps.lock().unwrap_or_else(PoisonError::into_inner).last_mut() {
+        if let Some(step) = self.steps.lock().last_mut() {
             step.end(is_good, took);
         }
     }

@@ -5,7 +5,8 @@
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::{Mutex, MutexGuard};
 
 const MAX_PASSWORDS: usize = 4096;
 
@@ -16,7 +17,7 @@ static KEEPS_FORWARDED: AtomicBool = AtomicBool::new(false);
 
 fn passwords() -> MutexGuard<'static, Passwords> {
     static ALL: Mutex<Passwords> = Mutex::new(VecDeque::new());
-    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+    ALL.lock()
 }
 
 /// Sets whether this process also keeps the MySQL passwords of sessions that other nodes forward to it. Only

@@ -11,11 +11,12 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use trine_platform::{BoxFuture, BoxStream};
@@ -68,11 +69,7 @@ impl AnswerGate {
     /// Says why clients get no answers, if this has lasted for a while.
     pub fn alarm(&self) -> Option<String> {
         let text = self.witness.reason();
-        self.round().1.filter(|began| began.elapsed() >= ALARM_AFTER).map(|_| text.to_owned())
-    }
-
-    fn round(&self) -> MutexGuard<'_, (u64, Option<Instant>)> {
-        self.round.lock().unwrap_or_else(PoisonError::into_inner)
+        self.round.lock().1.filter(|began| began.elapsed() >= ALARM_AFTER).map(|_| text.to_owned())
     }
 
     /// Waits for a round in a task. A session stops reading while it moves, and its place in the queue of the
@@ -85,7 +82,7 @@ impl AnswerGate {
 
     /// Waits for a round that begins after this call. One round serves all who wait for it.
     async fn pass(self: Arc<Self>) -> io::Result<()> {
-        let (before, _) = *self.round();
+        let (before, _) = *self.round.lock();
         let mut settled = Arc::clone(&self.settled).lock_owned().await;
         if *settled > before || self.witness.is_quiet() {
             return Ok(());
@@ -93,13 +90,13 @@ impl AnswerGate {
         // The round outlives its client. Otherwise each client that gives up would leave a commit behind that
         // waits, until the database has no connection left.
         let round = tokio::spawn(async move {
-            let number = self.round().0 + 1;
-            *self.round() = (number, Some(Instant::now()));
+            let number = self.round.lock().0 + 1;
+            *self.round.lock() = (number, Some(Instant::now()));
             let mut outcome = self.witness.settle().await;
             while let Err(EngineError::BarrierCancelled(_)) = outcome {
                 outcome = self.witness.settle().await;
             }
-            self.round().1 = None;
+            self.round.lock().1 = None;
             outcome.map(|()| *settled = number).map_err(|error| {
                 tracing::warn!(error = error.chain(), "ended a session: its answer is not known to be safe");
                 io::Error::other(error)
@@ -116,12 +113,12 @@ pub struct PrimaryGate(Mutex<Option<(u32, Arc<AnswerGate>)>>);
 impl PrimaryGate {
     /// Gives the process `database` a new gate.
     pub fn set(&self, database: u32, witness: impl WaitWitness) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((database, AnswerGate::new(witness)));
+        *self.0.lock() = Some((database, AnswerGate::new(witness)));
     }
 
     /// The gate of the process `database`. `None`: it is a standby.
     pub fn of(&self, database: u32) -> Option<Arc<AnswerGate>> {
-        let gate = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let gate = self.0.lock().clone();
         gate.filter(|(of, _)| *of == database).map(|(_, gate)| gate)
     }
 

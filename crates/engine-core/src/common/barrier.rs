@@ -2,8 +2,8 @@
 
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_protocol::Epoch;
 
@@ -75,7 +75,7 @@ impl Barriers {
         F: Future<Output = Result<(), EngineError>> + Send + 'static,
     {
         let changes = self.changes.load(Ordering::SeqCst);
-        let mut slot = self.pending.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = self.pending.lock();
         if let Some(p) = slot.as_ref()
             && (p.epoch, p.database, p.changes) == (epoch, database, changes)
             && p.outcome.borrow().is_none()

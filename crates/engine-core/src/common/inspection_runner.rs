@@ -1,9 +1,9 @@
 //! Inspections that are never held up by a database that hangs.
 
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use trine_platform::{BootClock, Clock};
@@ -37,10 +37,6 @@ impl<S> Default for InspectionRunner<S> {
 }
 
 impl<S> InspectionRunner<S> {
-    fn state(&self) -> MutexGuard<'_, InspectionState<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for the result of an inspection, up to the time limit. `None`: the inspection takes longer. See
     /// [`last`](Self::last).
     pub async fn wait(mut receiver: watch::Receiver<Option<Inspection>>) -> Option<Inspection> {
@@ -62,7 +58,7 @@ impl<S> InspectionRunner<S> {
         F: Future<Output = ()> + Send + 'static,
     {
         let now = clock.now();
-        let mut state = self.state();
+        let mut state = self.0.lock();
         if let Some((since, running)) = &state.running
             && running.borrow().is_none()
             && running.has_changed().is_ok()
@@ -79,19 +75,19 @@ impl<S> InspectionRunner<S> {
 
     /// Stores the result of an inspection, and sends the result to those who wait for it.
     pub fn finish(&self, seen: Inspection, sender: &watch::Sender<Option<Inspection>>) {
-        self.state().last = Some(seen.clone());
+        self.0.lock().last = Some(seen.clone());
         sender.send_replace(Some(seen));
     }
 
     /// Records the copy that a new agent finds. If the first inspection is late, as with a database that
     /// hangs, the copy would otherwise count as missing, and be replaced.
     pub fn begin_with(&self, copy: CopyState) {
-        self.state().last = Some(Inspection::of(copy, ProcessState::Stopped));
+        self.0.lock().last = Some(Inspection::of(copy, ProcessState::Stopped));
     }
 
     /// The result of the last inspection.
     pub fn last(&self) -> Option<Inspection> {
-        self.state().last.clone()
+        self.0.lock().last.clone()
     }
 
     /// What is known of the copy while the database does not answer.
@@ -104,26 +100,26 @@ impl<S> InspectionRunner<S> {
 
     /// Records that the database has answered.
     pub fn mark_answered(&self, now: Moment) {
-        self.state().last_answer = Some(now);
+        self.0.lock().last_answer = Some(now);
     }
 
     /// When the database last answered.
     pub fn last_answer(&self) -> Option<Moment> {
-        self.state().last_answer
+        self.0.lock().last_answer
     }
 
     /// Takes the connection to this database process, if the connection is not in use.
     pub fn take_session(&self, database: u32) -> Option<S> {
-        self.state().session.take().filter(|(of, _)| *of == database).map(|(_, session)| session)
+        self.0.lock().session.take().filter(|(of, _)| *of == database).map(|(_, session)| session)
     }
 
     /// Takes the connection to any database process, if the connection is not in use.
     pub fn take_any_session(&self) -> Option<S> {
-        self.state().session.take().map(|(_, session)| session)
+        self.0.lock().session.take().map(|(_, session)| session)
     }
 
     /// Puts the connection back after use.
     pub fn return_session(&self, database: u32, session: S) {
-        self.state().session = Some((database, session));
+        self.0.lock().session = Some((database, session));
     }
 }

@@ -4,9 +4,10 @@ use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 
@@ -61,14 +62,14 @@ impl LogWatch {
         if is_found || self.quiet_at.load(SeqCst) == u64::MAX {
             commit.await?;
         }
-        *self.searched.lock().unwrap_or_else(PoisonError::into_inner) = (end, tail);
+        *self.searched.lock() = (end, tail);
         self.quiet_at.store(end, SeqCst);
         Ok(())
     }
 
     /// Returns whether the message may be among the new bytes, their end, and the last of them.
     fn search(&self) -> io::Result<(bool, u64, Vec<u8>)> {
-        let (from, before) = self.searched.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (from, before) = self.searched.lock().clone();
         let end = self.file.metadata()?.len();
         match fallocate(&self.file, FallocateFlags::KEEP_SIZE, end, RESERVE) {
             Ok(()) | Err(Errno::OPNOTSUPP) => {}

@@ -5,9 +5,10 @@
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 use trine_platform::{BootClock, Clock as _};
@@ -121,10 +122,6 @@ impl LoginCheck {
         Self(Arc::new(Mutex::new(Logins { socket: Some(socket), ..Logins::default() })))
     }
 
-    fn logins(&self) -> MutexGuard<'_, Logins> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Completes an inspection: the database counts as hung if logins keep failing.
     /// Starts `login` if one is due, and does not wait for it.
     pub fn complete(
@@ -144,21 +141,21 @@ impl LoginCheck {
         seen: &mut Inspection,
         login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
     ) -> bool {
-        let restart = self.logins().restart.clone().filter(|(at, ..)| at.elapsed() < RESTART_ALARM);
+        let restart = self.0.lock().restart.clone().filter(|(at, ..)| at.elapsed() < RESTART_ALARM);
         if seen.alarm.is_none() && seen.role != Some(Role::Primary) {
             seen.alarm = restart.map(|(.., alarm)| alarm);
         }
         let Some(database) = seen.database_pid else { return false };
         if seen.role.is_none() {
             let Some(why) = self.poll_shut_out(database, login) else { return false };
-            seen.alarm = Some(self.logins().note_restart(&why));
+            seen.alarm = Some(self.0.lock().note_restart(&why));
             return true;
         }
         let Some((lasted, why)) = self.poll(database, is_machine_loaded, login) else { return false };
         let why = format!("it takes no new session: {why}");
         let restarts = seen.role == Some(Role::Standby) && lasted >= RESTART_AFTER;
         if restarts {
-            seen.alarm = Some(self.logins().note_restart(&why));
+            seen.alarm = Some(self.0.lock().note_restart(&why));
         }
         (seen.process, seen.silent, seen.unwell) = (ProcessState::Hung, lasted, Some(why));
         restarts
@@ -170,7 +167,7 @@ impl LoginCheck {
         database: u32,
         login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
     ) -> Option<String> {
-        let (mut logins, now) = (self.logins(), Instant::now());
+        let (mut logins, now) = (self.0.lock(), Instant::now());
         logins.turn_to(database);
         if !logins.is_running && logins.began.is_none_or(|at| now - at >= INTERVAL) {
             (logins.is_running, logins.began) = (true, Some(now));
@@ -181,7 +178,7 @@ impl LoginCheck {
                 let took = now.elapsed().min(BootClock.patient(LOGIN_TIMEOUT));
                 let listens = blocking(move || socket.is_some_and(|socket| is_bound(&socket))).await;
                 let work = Work::of(error.is_some().then_some(database)).await;
-                let mut logins = this.logins();
+                let mut logins = this.0.lock();
                 if logins.database == database {
                     logins.record_shut_out(error, listens, work, took);
                 }
@@ -197,7 +194,7 @@ impl LoginCheck {
         is_loaded: fn() -> bool,
         login: impl Future<Output = Result<(), EngineError>> + Send + 'static,
     ) -> Option<(Duration, String)> {
-        let (mut logins, now) = (self.logins(), Instant::now());
+        let (mut logins, now) = (self.0.lock(), Instant::now());
         logins.turn_to(database);
         (logins.shut_out, logins.is_restart_futile) = (ShutOut::default(), false);
         let is_late = logins.inspected.replace(now).is_some_and(|at| now - at > MAX_INSPECTION_GAP);
@@ -217,7 +214,7 @@ impl LoginCheck {
     }
 
     fn record(&self, database: u32, began: Instant, error: Option<EngineError>, is_frozen: bool) {
-        let mut logins = self.logins();
+        let mut logins = self.0.lock();
         if logins.database != database {
             return;
         }
@@ -334,7 +331,7 @@ mod tests {
         let fails = |is_frozen| {
             let full = EngineError::io("connect to", "socket")(ErrorKind::WouldBlock.into());
             check.record(0, Instant::now(), Some(full), is_frozen);
-            check.logins().failures.is_some()
+            check.0.lock().failures.is_some()
         };
         assert_eq!([true, false].map(fails), [true, false]);
     }

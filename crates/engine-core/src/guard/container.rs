@@ -22,9 +22,9 @@ use std::fs;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::event::{PollFd, PollFlags, poll};
 use rustix::process::{PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use rustix::time::Timespec;
@@ -114,7 +114,7 @@ impl ContainerProcesses {
     }
 
     fn refresh(&self) -> MutexGuard<'_, BTreeMap<u32, OwnedFd>> {
-        let mut seen = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.known.lock();
         seen.retain(|_, fd| !has_ended(fd));
         for process in all_processes() {
             if seen.contains_key(&process) || !self.container.contains(process) {

@@ -11,10 +11,11 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::UnixStream;
@@ -124,7 +125,7 @@ impl GuardClient {
 
     /// Sets the containers that may be running on this node. They are killed together with the processes.
     pub fn set_containers(&self, containers: Vec<GuardedContainer>) {
-        *self.shared.containers.lock().unwrap_or_else(PoisonError::into_inner) =
+        *self.shared.containers.lock() =
             containers.into_iter().map(|c| Arc::new(ContainerProcesses::new(c))).collect();
     }
 
@@ -140,7 +141,7 @@ impl GuardClient {
 
     /// The process numbers of the guard and of the database.
     pub fn pids(&self) -> Option<(u32, u32)> {
-        self.shared.connection().as_ref().map(|l| (l.guard, l.database))
+        self.shared.connection.lock().as_ref().map(|l| (l.guard, l.database))
     }
 
     /// The signal that ended the last database, unless this client or the guard sent it.
@@ -152,7 +153,7 @@ impl GuardClient {
 
     /// How the last database ended.
     pub fn last_exit(&self) -> Option<DatabaseExit> {
-        *self.shared.last_exit.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.last_exit.lock()
     }
 
     /// Records that the database with the process number `pid` has answered.
@@ -236,7 +237,7 @@ impl GuardClient {
         let shared = Arc::clone(&self.shared);
         // This also opens the log, which takes long when the disk hangs.
         let forked = blocking(move || {
-            let _none = shared.kill_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _none = shared.kill_lock.lock();
             shared.fork(&spec)
         });
         let mut child = forked.await.map_err(failed)?;
@@ -263,7 +264,7 @@ impl GuardClient {
                 if ended == Ok(true) {
                     // The database has ended before a connection was made. To the caller this looks like an
                     // end a moment later.
-                    *self.shared.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+                    *self.shared.last_exit.lock() = None;
                     return Ok(());
                 }
                 let said = tail(&self.shared.log, 2000).await;
@@ -303,8 +304,8 @@ impl GuardClient {
             guard_fd: fd(guard)?,
             database_fd: fd(database)?,
         };
-        *self.shared.connection() = Some(link);
-        *self.shared.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.shared.connection.lock() = Some(link);
+        *self.shared.last_exit.lock() = None;
         self.shared.is_killed.store(false, Ordering::Relaxed);
         self.shared.state.send_replace(ProcessState::Starting);
         tokio::spawn(Arc::clone(&self.shared).read_messages(lines, guard));
@@ -313,7 +314,11 @@ impl GuardClient {
 
     /// Sends a signal to the database's first process.
     pub fn signal(&self, signal: Signal) -> bool {
-        self.shared.connection().as_ref().is_some_and(|l| pidfd_send_signal(&l.database_fd, signal).is_ok())
+        self.shared
+            .connection
+            .lock()
+            .as_ref()
+            .is_some_and(|l| pidfd_send_signal(&l.database_fd, signal).is_ok())
     }
 
     /// Arms the guard, or moves its deadline.
@@ -362,15 +367,11 @@ impl Shared {
     }
 
     fn containers(&self) -> Vec<Arc<ContainerProcesses>> {
-        self.containers.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn connection(&self) -> MutexGuard<'_, Option<GuardConnection>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+        self.containers.lock().clone()
     }
 
     fn send(&self, what: GuardRequest) {
-        let mut slot = self.connection();
+        let mut slot = self.connection.lock();
         let Some(link) = slot.as_mut() else { return };
         let Ok(mut line) = serde_json::to_vec(&what) else { return };
         line.push(b'\n');
@@ -404,8 +405,8 @@ impl Shared {
         {
             tracing::warn!("the guard killed the database: the agent did not extend the deadline in time");
         }
-        *self.last_exit.lock().unwrap_or_else(PoisonError::into_inner) = database_exit;
-        let mut slot = self.connection();
+        *self.last_exit.lock() = database_exit;
+        let mut slot = self.connection.lock();
         if slot.as_ref().is_some_and(|l| l.guard == guard) {
             *slot = None;
             drop(slot);
@@ -417,7 +418,7 @@ impl Shared {
     /// or its connection was cut. No process of the database may run on without a guard.
     async fn kill_without_guard(self: &Arc<Self>, guard: u32) {
         tracing::error!(guard, "the guard is gone: killing the remaining processes of the database");
-        if let Some(l) = self.connection().as_ref() {
+        if let Some(l) = self.connection.lock().as_ref() {
             let _ = pidfd_send_signal(&l.guard_fd, Signal::KILL);
             let _ = pidfd_send_signal(&l.database_fd, Signal::KILL);
         }
@@ -433,12 +434,12 @@ impl Shared {
     /// Makes sure that a kill takes effect, in a thread of its own. The guard may be frozen: the database is
     /// then killed without it.
     fn confirm_kill(&self, guard: u32) {
-        let same = || self.connection().as_ref().is_some_and(|l| l.guard == guard);
+        let same = || self.connection.lock().as_ref().is_some_and(|l| l.guard == guard);
         let step = Duration::from_millis(10);
         let mut waited = Duration::ZERO;
         while same() && waited < KILL_TIMEOUT {
             {
-                let _one = self.kill_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                let _one = self.kill_lock.lock();
                 if same() {
                     process_tree::kill_working_in(&self.folders, self.filter);
                     self.containers().iter().for_each(|c| drop(c.kill()));
@@ -447,7 +448,7 @@ impl Shared {
             std::thread::sleep(step);
             waited += step;
         }
-        if let Some(l) = self.connection().as_ref()
+        if let Some(l) = self.connection.lock().as_ref()
             && l.guard == guard
             && process_tree::working_in(&self.folders, self.filter).is_empty()
             && self.containers().iter().all(|c| c.list().is_empty())

@@ -36,11 +36,12 @@ pub(crate) use self::log_file::end_before;
 
 use std::ops::Range;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::timeout;
 use trine_engine_core::common::files::{remove_file, remove_tree};
@@ -111,7 +112,7 @@ impl MysqlBackups {
     /// another runtime.
     async fn session(&self) -> Result<(u32, MysqlSession), EngineError> {
         let process = self.mysql.database_pid()?;
-        let idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop();
+        let idle = self.idle.lock().pop();
         match idle.filter(|(of, _)| *of == process) {
             Some(idle) => Ok(idle),
             None => Ok((process, self.mysql.new_session().await?)),
@@ -119,7 +120,7 @@ impl MysqlBackups {
     }
 
     fn return_session(&self, process: u32, session: MysqlSession) {
-        self.idle.lock().unwrap_or_else(PoisonError::into_inner).push((process, session));
+        self.idle.lock().push((process, session));
     }
 
     /// The number of the last transaction that this node has applied or written.
@@ -224,9 +225,8 @@ impl BackupSource for MysqlBackups {
         let (logs, format) = (self.mysql.paths.logs(), self.mysql.log_format(&mut session).await?);
         let request = LogRequest { data: logs, process, format, history: history.clone(), from, to, end };
         let reader = self.reader.clone();
-        let read =
-            blocking(move || reader.lock().unwrap_or_else(PoisonError::into_inner).read(&request)).await;
-        let found = read.map_err(EngineError::io("read the binlog in", self.mysql.paths.logs()))?;
+        let read = blocking(move || reader.lock().read(&request)).await;
+        let found = read.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))?;
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
         if let Some(last) = found.last_with_foreign_events {
@@ -235,14 +235,13 @@ impl BackupSource for MysqlBackups {
                  another gtid_domain_id: later times need a new base backup"
             );
             self.replay_barrier_ms.store(self.mysql.clock.wall_ms(), Ordering::Relaxed);
-            *self.unfit_log.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(last.saturating_sub(1)..last);
+            *self.unfit_log.lock() = Some(last.saturating_sub(1)..last);
         }
         Ok(found.log)
     }
 
     fn unfit_log(&self) -> Option<Range<u64>> {
-        self.unfit_log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.unfit_log.lock().clone()
     }
 
     async fn has_changes_after(&self, end: u64) -> Result<bool, EngineError> {

@@ -1,8 +1,6 @@
 //! The epochs of the copy in use: the agent reads them from the table `trine.epoch`, remembers them, and
 //! writes lost rows again.
 
-use std::sync::PoisonError;
-
 use mysql_async::Error;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, write_readable};
@@ -112,7 +110,7 @@ impl Mysql {
     /// On a standby that has applied its log up to `epoch`: remembers the epochs, if this one is new.
     pub(crate) async fn follow_epochs(&self, session: &mut MysqlSession, epoch: Epoch) {
         let last = {
-            let known = self.epochs.lock().unwrap_or_else(PoisonError::into_inner);
+            let known = self.epochs.lock();
             known.rows.last().filter(|_| known.copy.is_some()).map_or(0, |last| last.epoch)
         };
         if last < epoch.0
@@ -129,13 +127,13 @@ impl Mysql {
     }
 
     fn known_epochs(&self, copy: Option<&str>) -> KnownEpochs {
-        self.epochs.lock().unwrap_or_else(PoisonError::into_inner).clone().for_copy(copy)
+        self.epochs.lock().clone().for_copy(copy)
     }
 
     async fn remember_epochs(&self, now: KnownEpochs) {
         let text = now.to_json();
         {
-            let mut known = self.epochs.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut known = self.epochs.lock();
             if *known == now {
                 return;
             }
@@ -149,7 +147,7 @@ impl Mysql {
 
     /// Before another copy takes the place of this one: forgets the epochs of this one.
     pub(crate) fn forget_epochs(&self) -> Result<(), EngineError> {
-        *self.epochs.lock().unwrap_or_else(PoisonError::into_inner) = KnownEpochs::default();
+        *self.epochs.lock() = KnownEpochs::default();
         remove_file(&self.paths.epochs())
     }
 }

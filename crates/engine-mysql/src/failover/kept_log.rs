@@ -5,7 +5,6 @@
 //! on another file system are copied, if there is enough space.
 
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_tree, sync_dir};
@@ -23,7 +22,7 @@ use crate::state::Mysql;
 impl Mysql {
     /// Remembers which part of the copy's log the primary does not have.
     pub(crate) fn set_diverged_log(&self, found: Option<DivergedLog>) {
-        *self.diverged_log.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.diverged_log.lock() = found;
     }
 
     /// Before a rebuild: saves the part of the log that the primary does not have. The copy receives no log
@@ -32,7 +31,7 @@ impl Mysql {
     /// # Errors
     /// There is no space. Other errors do not stop a rebuild, because the old copy may be damaged.
     pub(crate) async fn save_diverged_log(&self) -> Result<(), EngineError> {
-        let found = self.diverged_log.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let found = self.diverged_log.lock().clone();
         let Some(found) = found else { return Ok(()) };
         let _lock = self.operation_lock.lock().await;
         kept_log::check_before_rebuild(self.save_log_after(&found))

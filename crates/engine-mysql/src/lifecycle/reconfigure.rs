@@ -2,7 +2,6 @@
 //! Nothing here takes the lock of the operations, so a failover never waits for it.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use trine_engine_core::common::files::write_readable;
@@ -54,7 +53,7 @@ impl Mysql {
 
     /// Fails if `process` has ended: the file may be that of the next start by now.
     fn write_applied(&self, process: Option<u32>, applied: &Parameters) -> Result<(), EngineError> {
-        let _lock = self.applied_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _lock = self.applied_lock.lock();
         if process.is_some() && process != self.database_pid().ok() {
             return Err(EngineError::NotRunning);
         }

@@ -1,8 +1,8 @@
 //! Inspections of the database, which never wait for a database that hangs.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -141,8 +141,7 @@ impl Mysql {
         };
         let waits =
             self.standby_registry.has_received(waiting, now) && self.has_waiting_commits(session).await?;
-        let mut unacknowledged_since =
-            self.unacknowledged_since.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unacknowledged_since = self.unacknowledged_since.lock();
         match *unacknowledged_since {
             Some((number, since)) if waits && number == last => {
                 if now.since(since) >= self.clock.patient(ACK_TIMEOUT) {
@@ -168,7 +167,7 @@ impl Mysql {
         progress: ReplayProgress,
     ) -> Result<Option<String>, EngineError> {
         let update = |is_blocked| {
-            let mut monitor = self.replay_monitor.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut monitor = self.replay_monitor.lock();
             monitor.update(ReplayProgress { is_blocked, ..progress }, self.clock.now()).1
         };
         let before = std::mem::replace(&mut self.running().last_applied, progress.replayed);

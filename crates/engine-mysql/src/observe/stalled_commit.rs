@@ -4,7 +4,6 @@
 //! has the whole transaction. So a transaction of some hundred megabytes holds up all commits behind it for
 //! many seconds.
 
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use trine_engine_core::EngineError;
@@ -33,7 +32,7 @@ impl Mysql {
         const ACTION: &str = "report which commit all others wait for";
         let now = self.clock.now();
         let since = {
-            let mut log_growth = self.log_growth.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut log_growth = self.log_growth.lock();
             let (_, since) = log_growth.filter(|(number, _)| *number == last).unwrap_or((last, now));
             *log_growth = Some((last, since));
             since

@@ -5,7 +5,6 @@
 
 use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
 use std::path::Path;
-use std::sync::PoisonError;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::sync_dir;
@@ -65,8 +64,7 @@ impl Mysql {
         };
         copy().map_err(failed())?;
         sync_dir(&folder)?;
-        let epoch =
-            self.epochs.lock().unwrap_or_else(PoisonError::into_inner).rows.last().map(|row| row.epoch);
+        let epoch = self.epochs.lock().rows.last().map(|row| row.epoch);
         let note = KeptLogNote {
             node,
             rewound_to_epoch: epoch.unwrap_or(0),

@@ -17,7 +17,6 @@
 //! asynchronous replica connects again and loses nothing.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use mysql_async::Row;
@@ -97,7 +96,7 @@ impl Mysql {
                 %user, %host,
                 "ended a connection: a replica outside the cluster may have acknowledged commits"
             );
-            self.foreign_acks.lock().unwrap_or_else(PoisonError::into_inner).add(user, self.clock.now());
+            self.foreign_acks.lock().add(user, self.clock.now());
         }
         Ok(())
     }
@@ -109,7 +108,7 @@ impl Mysql {
 
     /// The users whose replicas were recently ended.
     fn foreign_users(&self) -> Vec<String> {
-        self.foreign_acks.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now())
+        self.foreign_acks.lock().list(self.clock.now())
     }
 
     /// The alarm about foreign replicas. `None`: there was none recently.

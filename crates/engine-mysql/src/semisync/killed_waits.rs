@@ -8,9 +8,10 @@
 //! just too late counts for the new log. The reset removes the old log's files first.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 
 use async_trait::async_trait;
+use parking_lot::RwLock;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::answer_gate::WaitWitness;
 use trine_engine_core::common::log_watch::LogWatch;
@@ -37,7 +38,7 @@ struct MysqlWitness {
 
 impl MysqlWitness {
     fn has_log_file(&self) -> bool {
-        self.log_file.read().unwrap_or_else(PoisonError::into_inner).is_linked().unwrap_or(false)
+        self.log_file.read().is_linked().unwrap_or(false)
     }
 }
 
@@ -69,7 +70,7 @@ impl WaitWitness for MysqlWitness {
         if !self.has_log_file() {
             let this = Arc::clone(&engine);
             let file = engine.threads.run(async move { this.file_before_any_reset().await }).await?;
-            *self.log_file.write().unwrap_or_else(PoisonError::into_inner) = file;
+            *self.log_file.write() = file;
         }
         let (this, trace, epoch) = (Arc::clone(&engine), Arc::clone(&self.trace), self.epoch);
         let settle = async move {

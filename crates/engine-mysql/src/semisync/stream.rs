@@ -6,8 +6,8 @@
 //! GTIDs in the stream. The first one that the standby has already ends the primary's database.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::binlog_format::HEADER;
@@ -43,9 +43,7 @@ impl Mysql {
             if read.is_empty() {
                 return Ok(());
             }
-            if events
-                .has_known_transaction(read, names.lock().unwrap_or_else(PoisonError::into_inner).as_mut())
-            {
+            if events.has_known_transaction(read, names.lock().as_mut()) {
                 self.kill_after_log_reset();
                 return Err(io::Error::other("the binlog was reset"));
             }

@@ -1,8 +1,9 @@
 //! The stream that carries the log from the primary's database to a standby's, through both agents.
 
 use std::io::{self, ErrorKind};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use trine_engine_core::PeerRequest;
 use trine_platform::{BoxStream, LocalStream};
@@ -169,7 +170,7 @@ impl Mysql {
                         GtidSet::default()
                     }
                 };
-                *names.lock().unwrap_or_else(PoisonError::into_inner) = Some(KnownTransactions::MySql(has));
+                *names.lock() = Some(KnownTransactions::MySql(has));
             }
             let [a, b, c, _] = u32::try_from(payload.len()).unwrap_or(u32::MAX).to_le_bytes();
             to.write_all(&[a, b, c, number]).await?;

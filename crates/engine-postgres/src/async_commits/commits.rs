@@ -1,10 +1,11 @@
 //! Counts the requests that may commit without waiting, and brings their WAL to the standbys in rounds.
 
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use rustix::process::{Pid, test_kill_process};
 use tokio::runtime::Handle;
@@ -55,7 +56,7 @@ impl Commits {
 
     pub(super) async fn note_read_only(&self, session: &PgSession) -> Result<(), EngineError> {
         let next = next_transaction(session).await?;
-        *lock(&self.read_only_since) = Some(next);
+        *self.read_only_since.lock() = Some(next);
         Ok(())
     }
 
@@ -64,7 +65,7 @@ impl Commits {
     }
 
     pub(super) fn are_within_off_window(&self) -> bool {
-        lock(&self.settled_at).is_some_and(|at| at.elapsed() < OFF_WINDOW)
+        self.settled_at.lock().is_some_and(|at| at.elapsed() < OFF_WINDOW)
     }
 
     /// Runs `work` to its end on the engine's threads.
@@ -94,7 +95,7 @@ impl WaitWitness for Rounds {
         let Self(commits) = self;
         let (ended, began) = (commits.ended.load(SeqCst), Instant::now());
         let (epoch, postmaster) = (commits.epoch, commits.postmaster);
-        let read_only_since = *lock(&commits.read_only_since);
+        let read_only_since = *commits.read_only_since.lock();
         let replicate = commits.spawn(|engine| async move {
             if engine.is_replicated(postmaster).await? {
                 return Ok(());
@@ -112,7 +113,7 @@ impl WaitWitness for Rounds {
         });
         replicate.await.unwrap_or(Err(EngineError::NotRunning))?;
         commits.settled.store(ended, SeqCst);
-        *lock(&commits.settled_at) = Some(began);
+        *commits.settled_at.lock() = Some(began);
         Ok(())
     }
 
@@ -152,8 +153,4 @@ impl Drop for Running {
 async fn next_transaction(session: &PgSession) -> Result<i32, EngineError> {
     let row = session.client.query_typed_one("select age('3'::xid)", &[]).await;
     Ok(row.map_err(EngineError::sql("report its next transaction ID"))?.get(0))
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -15,14 +15,15 @@ mod stored_code;
 mod stream;
 mod words;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::answer_gate::AnswerGate;
 use trine_platform::BoxStream;
 use trine_protocol::Epoch;
 
-use self::commits::{Commits, Rounds, Running, lock};
+use self::commits::{Commits, Rounds, Running};
 pub(crate) use self::stream::CommitWatch;
 use crate::Postgres;
 use crate::session::PgSession;
@@ -51,7 +52,7 @@ impl Postgres {
             }
         }
         let gate = AnswerGate::new(Rounds(Arc::clone(&commits)));
-        *lock(&self.commit_watch) =
+        *self.commit_watch.lock() =
             Some(Arc::new(CommitWatch { commits, gate, databases: Mutex::default() }));
         Ok(())
     }
@@ -66,7 +67,7 @@ impl Postgres {
 
     /// The watch of the process `postmaster`. `None`: it is a standby.
     pub(crate) fn commit_watch(&self, postmaster: u32) -> Option<Arc<CommitWatch>> {
-        lock(&self.commit_watch).clone().filter(|watch| watch.commits.postmaster == postmaster)
+        self.commit_watch.lock().clone().filter(|watch| watch.commits.postmaster == postmaster)
     }
 
     /// Watches a client's connection from after its startup packet, or else from after its login.

@@ -1,16 +1,16 @@
 //! What the functions, views and sequences of one database mean for the requests that name them.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
 use trine_engine_core::EngineError;
 
-use super::commits::lock;
 use super::words::{BINDS_NAME, COUNTS, DECODES, LOWERS, Names, RISKS, SEQUENCE, Search, hash};
 use crate::Postgres;
 
@@ -69,7 +69,7 @@ impl StoredCode {
 
     /// Also says to one caller that it is time for [`Self::read`].
     pub(super) fn names(&self) -> (Arc<Names>, bool) {
-        let ((names, due), now) = (&mut *lock(&self.names), Instant::now());
+        let ((names, due), now) = (&mut *self.names.lock(), Instant::now());
         let is_due = now >= *due;
         if is_due {
             *due = now + MAX_AGE;
@@ -80,7 +80,7 @@ impl StoredCode {
     /// Whether a login can do without [`Self::read`].
     pub(super) fn is_known(&self) -> bool {
         // A reading under way is the first one if there are no names yet.
-        let (names, due) = &*lock(&self.names);
+        let (names, due) = &*self.names.lock();
         Instant::now() < *due && names.always & COUNTS == 0
     }
 
@@ -97,7 +97,7 @@ impl StoredCode {
             tracing::info!(self.database, error = error.chain(), "all answers wait for the standbys");
             unknown()
         });
-        *lock(&self.names) = (names, Instant::now() + MAX_AGE);
+        *self.names.lock() = (names, Instant::now() + MAX_AGE);
     }
 
     async fn read_names(&self, engine: &Postgres) -> Result<Names, EngineError> {

@@ -4,15 +4,16 @@ use std::collections::HashMap;
 use std::io;
 use std::mem::{replace, take};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;
 use trine_engine_core::common::answer_gate::AnswerGate;
 use trine_platform::{BoxFuture, BoxStream};
 
-use super::commits::{Commits, Running, lock};
+use super::commits::{Commits, Running};
 use super::session::Session;
 use super::stored_code::{StoredCode, unknown};
 use super::words::{COUNTS, DECODES, DEFINES, Effects, INSTALLS, LOOKS, LOWERS, RESETS, RISKS};
@@ -171,7 +172,7 @@ impl Connection {
             None => Level::Unknown,
         };
         if let (Some(Some(pid)), Some(Some(name))) = (values.next(), values.next()) {
-            let mut databases = lock(&self.watch.databases);
+            let mut databases = self.watch.databases.lock();
             let code = databases.entry(name.clone()).or_insert_with(|| Arc::new(StoredCode::new(name)));
             self.backend = pid.parse().ok().map(|pid| (pid, Arc::clone(code)));
         }

@@ -93,7 +93,7 @@ impl PostgresReplica {
     fn write_hba(&self, method: &str) -> Result<(), EngineError> {
         let pg = &*self.postgres;
         let admin = pg.account.is_other().then_some(pg.account.name.as_str());
-        let of_node = hba::render(&pg.tuning().settings.hba, admin);
+        let of_node = hba::render(&pg.tuning.lock().settings.hba, admin);
         let local: String = of_node.split_inclusive('\n').filter(|line| !line.starts_with("host")).collect();
         let text = format!("local all trine {method}\n{local}");
         write_readable(&pg.paths.conf.join("pg_hba.conf"), &text)
@@ -108,7 +108,7 @@ impl PostgresReplica {
         let Ok(pid) = pg.database_pid() else { return Err(pg.start_failed().await) };
         match pg.new_session().await {
             Ok(session) => {
-                if copy.session.is_none() && !HostRule::all(&pg.tuning().settings.hba).is_empty() {
+                if copy.session.is_none() && !HostRule::all(&pg.tuning.lock().settings.hba).is_empty() {
                     // The rules look roles up, and no later login succeeds.
                     pg.return_session(pg.new_session().await?);
                 }

@@ -1,8 +1,9 @@
 //! What a run of the database knows about its own order of text, and about that of its indexes.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Mutex as AsyncMutex;
 use trine_engine_core::EngineError;
 use trine_protocol::Moment;
@@ -74,13 +75,13 @@ impl State {
 
 impl Collations {
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 
 impl Postgres {
     pub(super) fn collations(&self) -> Result<Arc<Collations>, EngineError> {
-        let mut run = self.collations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut run = self.collations.lock();
         let database = self.database_pid()?;
         if run.database != database {
             *run = Arc::new(Collations { database, ..Collations::default() });

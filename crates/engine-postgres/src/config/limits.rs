@@ -68,7 +68,7 @@ pub(crate) async fn running(session: &PgSession) -> Result<Limits, EngineError> 
 impl Postgres {
     /// The limits of a start without a floor.
     pub(crate) fn wanted_limits(&self) -> Result<Limits, EngineError> {
-        let fitted = self.tuning().fitted.clone();
+        let fitted = self.tuning.lock().fitted.clone();
         let mut all = defaults(&self.paths.data, &fitted);
         all.extend(self.parameters().into_iter().chain(altered::read(&self.paths.data)?));
         all.retain(|name, _| is_limit(name));
@@ -91,7 +91,7 @@ impl Postgres {
     /// Raises the floor of the next start, and returns whether it has risen. The control file alone is not
     /// enough: a start may replay several changes, of which each raises another limit.
     pub(crate) fn raise_floor(&self, to: &[(String, u32)]) -> bool {
-        let floor = &mut self.tuning().floor;
+        let floor = &mut self.tuning.lock().floor;
         let before = floor.clone();
         for (name, value) in to {
             floor.entry(name.clone()).and_modify(|least| *least = (*least).max(*value)).or_insert(*value);

@@ -24,7 +24,7 @@ impl Postgres {
     /// Returns a session of the database that runs afterwards.
     pub(crate) async fn lower_limits(self: &Arc<Self>, session: PgSession) -> Result<PgSession, EngineError> {
         let high = limits::above(limits::running(&session).await?, &self.wanted_limits()?);
-        if high.is_empty() || self.tuning().refusal.is_some() {
+        if high.is_empty() || self.tuning.lock().refusal.is_some() {
             return Ok(session);
         }
         if !matches!(timeout(CHECKPOINT_TIMEOUT, self.checkpoint()).await, Ok(Ok(()))) {
@@ -35,9 +35,9 @@ impl Postgres {
         if let Err(error) = self.restart_as_primary(Limits::new()).await {
             tracing::warn!(error = error.chain(), "the primary does not start with the lower limits");
             self.restart_as_primary(high).await?;
-            self.tuning().refusal = Some(error.chain());
+            self.tuning.lock().refusal = Some(error.chain());
         }
-        self.tuning().floor.clear();
+        self.tuning.lock().floor.clear();
         self.session().await
     }
 
@@ -45,7 +45,7 @@ impl Postgres {
         let _ = timeout(STOP_TIMEOUT, self.stop_locked()).await;
         self.guard.kill();
         let _ = self.guard.state().wait_for(|state| *state == ProcessState::Stopped).await;
-        if self.deadline().is_some_and(|deadline| deadline <= self.clock.now()) {
+        if self.deadline.lock().is_some_and(|deadline| deadline <= self.clock.now()) {
             return Err(EngineError::NotRunning);
         }
         self.write_live(&LiveSettings::default())?;
@@ -54,7 +54,7 @@ impl Postgres {
         // The guard is armed even if the promotion is dropped.
         let armed = tokio::spawn(async move {
             let spawned = this.guard.spawn(&spec).await;
-            if let Some(deadline) = *this.deadline() {
+            if let Some(deadline) = *this.deadline.lock() {
                 this.guard.extend_deadline(deadline);
             }
             spawned

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
@@ -57,7 +56,7 @@ async fn texts(session: &PgSession, statement: &str) -> Result<BTreeSet<String>,
 
 impl Postgres {
     pub(crate) fn chosen(&self, parameters: &Settings) -> Result<Settings, EngineError> {
-        let fitted = self.tuning().fitted.clone();
+        let fitted = self.tuning.lock().fitted.clone();
         let binaries = self.binaries()?;
         let mut chosen =
             main_file::chosen(&self.config, &self.paths.data, binaries.major, &fitted, parameters);
@@ -73,8 +72,8 @@ impl Postgres {
 
     /// Writes `postgresql.conf` and `pg_hba.conf`. Returns the chosen settings.
     pub(super) fn write_settings(&self) -> Result<Settings, EngineError> {
-        let _lock = self.files_lock.lock().unwrap_or_else(PoisonError::into_inner);
-        let settings = self.tuning().settings.clone();
+        let _lock = self.files_lock.lock();
+        let settings = self.tuning.lock().settings.clone();
         let (chosen, path) = (self.chosen(&settings.parameters)?, self.paths.conf.join("postgresql.conf"));
         if !self.paths.conf.join(STARTED_FILE).exists() {
             // An earlier version may have started the database.
@@ -154,12 +153,12 @@ impl Postgres {
         &self,
         new: &DatabaseSettings,
     ) -> Result<Option<PendingRestart>, EngineError> {
-        if self.tuning().settings != *new {
+        if self.tuning.lock().settings != *new {
             self.judge_settings(new).await?;
             let mut names = changed(&self.parameters(), &new.parameters);
             names.retain(|name| new.parameters.contains_key(name));
             self.reset_altered(&names)?;
-            let tuning = &mut *self.tuning();
+            let tuning = &mut *self.tuning.lock();
             (tuning.settings, tuning.changed) = (new.clone(), names);
             (tuning.loaded_with, tuning.refusal) = (None, None);
         }
@@ -168,11 +167,11 @@ impl Postgres {
         }
         self.database_pid()?;
         let altered = altered::read(&self.paths.data)?;
-        if self.tuning().loaded_with.as_ref() != Some(&altered) {
+        if self.tuning.lock().loaded_with.as_ref() != Some(&altered) {
             self.load_settings().await?;
-            self.tuning().loaded_with = Some(altered.clone());
+            self.tuning.lock().loaded_with = Some(altered.clone());
         }
-        if let Some(why) = self.tuning().refusal.clone() {
+        if let Some(why) = self.tuning.lock().refusal.clone() {
             return Err(EngineError::Config(why));
         }
         let session = self.session().await?;
@@ -241,7 +240,7 @@ impl Postgres {
             None => name == LOG_LEVEL,
         });
         // Only a database that has loaded an extension can judge its parameters.
-        let latest = self.tuning().changed.clone();
+        let latest = self.tuning.lock().changed.clone();
         let mut wrong =
             not_applied.intersection(&latest).filter(|name| name.contains('.') && !names.contains(*name));
         match wrong.find_map(|name| chosen.get_key_value(name)) {
@@ -260,7 +259,7 @@ impl Postgres {
         let (mut wanted, running, mut later) = (self.wanted_limits()?, limits::running(session).await?, None);
         if wanted != running && self.primary_state(session).await?.is_none() {
             // A primary lowers its limits before anybody follows it. So this is read before the floor.
-            let followed_at = self.tuning().followed_at.unwrap_or(u64::MAX);
+            let followed_at = self.tuning.lock().followed_at.unwrap_or(u64::MAX);
             let asked = format!(
                 "select from pg_stat_wal_receiver where status = 'streaming' \
                  and pg_last_wal_replay_lsn() - '0/0'::pg_lsn >= {followed_at}"

@@ -41,8 +41,8 @@ impl Postgres {
         if found {
             let text = fs::read_to_string(self.paths.conf.join("live.conf")).unwrap_or_default();
             let live = LiveSettings::parse(&text).unwrap_or_else(LiveSettings::unknown);
-            self.tuning().followed_at = Some(0);
-            *self.live.lock().unwrap_or_else(std::sync::PoisonError::into_inner) = live;
+            self.tuning.lock().followed_at = Some(0);
+            *self.live.lock() = live;
             self.log_mark.store(self.log_length(), Ordering::Relaxed);
         }
         self.finish_clone()?;
@@ -130,8 +130,8 @@ impl Postgres {
                 self.end_early_receiver().await?;
                 self.forget_early_log()?;
                 self.log_mark.store(self.log_length(), Ordering::Relaxed);
-                *self.deadline() = None;
-                self.tuning().followed_at.take_if(|_| live.link.is_none());
+                *self.deadline.lock() = None;
+                self.tuning.lock().followed_at.take_if(|_| live.link.is_none());
                 let spec = self.prepare(live).await?;
                 self.link_tablespaces();
                 self.guard.spawn(&spec).await?;
@@ -219,7 +219,7 @@ impl Postgres {
             let removed = self.account.with_own_rights(move || fs::remove_dir_all(folder)).await;
             removed.map_err(EngineError::io("remove", &slot))?;
         }
-        let floor = self.tuning().floor.clone();
+        let floor = self.tuning.lock().floor.clone();
         self.launch_spec(floor)
     }
 
@@ -267,7 +267,7 @@ impl Postgres {
     pub(crate) async fn stop(&self) -> Result<(), EngineError> {
         let _lock = self.operation_lock.lock().await;
         self.stop_locked().await?;
-        self.tuning().floor.clear();
+        self.tuning.lock().floor.clear();
         Ok(())
     }
 

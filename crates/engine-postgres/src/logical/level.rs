@@ -1,7 +1,5 @@
 //! What the running database can do for logical slots.
 
-use std::sync::PoisonError;
-
 use trine_engine_core::EngineError;
 
 use crate::Postgres;
@@ -36,7 +34,7 @@ impl Postgres {
             ("logical", _) => Decoding::WithoutCopies,
             _ => Decoding::Off,
         };
-        *self.logical.level.lock().unwrap_or_else(PoisonError::into_inner) = Some((database, found));
+        *self.logical.level.lock() = Some((database, found));
         Ok(found)
     }
 
@@ -46,7 +44,7 @@ impl Postgres {
     }
 
     fn known_decoding(&self, database: u32) -> Option<Decoding> {
-        let known = *self.logical.level.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *self.logical.level.lock();
         known.filter(|(of, _)| *of == database).map(|(_, level)| level)
     }
 }

@@ -13,8 +13,8 @@ mod role_change;
 mod slot_list;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, watch};
 use trine_protocol::{Moment, NodeName};
 

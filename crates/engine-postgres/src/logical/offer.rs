@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -45,13 +45,9 @@ impl Drop for Offer {
 }
 
 impl Postgres {
-    fn offers(&self) -> MutexGuard<'_, BTreeMap<NodeName, Offer>> {
-        self.logical.offers.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Keeps a task running for each of `standbys`, and for no other node.
     pub(super) fn offer_slots(self: &Arc<Self>, standbys: &BTreeMap<NodeName, StandbyStatus>) {
-        let mut offers = self.offers();
+        let mut offers = self.logical.offers.lock();
         offers.retain(|node, offer| standbys.contains_key(node) && !offer.task.is_finished());
         for node in standbys.keys() {
             offers.entry(node.clone()).or_insert_with(|| {
@@ -71,14 +67,14 @@ impl Postgres {
     /// The last report of each standby. `None`: its agent does not answer.
     pub(super) fn copy_reports(&self) -> BTreeMap<NodeName, Option<CopyReport>> {
         let report = |offer: &Offer| offer.answer.borrow().clone().map(|(_, report)| report);
-        self.offers().iter().map(|(node, offer)| (node.clone(), report(offer))).collect()
+        self.logical.offers.lock().iter().map(|(node, offer)| (node.clone(), report(offer))).collect()
     }
 
     /// Brings the standbys' copies up to date, before a switchover.
     pub(crate) async fn hurry_slot_copies(&self) {
         self.logical.hurry.send_modify(|count| *count += 1);
         let asked = *self.logical.hurry.borrow();
-        let answers: Vec<_> = self.offers().values().map(|offer| offer.answer.clone()).collect();
+        let answers: Vec<_> = self.logical.offers.lock().values().map(|offer| offer.answer.clone()).collect();
         let is_done = |answer: &Answer| answer.as_ref().is_some_and(|(n, r)| *n >= asked && !r.is_pending);
         let all = async {
             for mut answer in answers {

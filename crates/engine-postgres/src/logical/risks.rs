@@ -1,6 +1,6 @@
 //! Tells people which logical slots a change of the primary would lose.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use trine_engine_core::{EngineError, Finding, Inspection};
@@ -36,7 +36,7 @@ impl Postgres {
             Decoding::WithCopies => self.offer_slots(&seen.standbys),
         }
         let (risks, now) = (self.slot_risks(session).await?, self.clock.now());
-        let mut since = self.logical.at_risk.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut since = self.logical.at_risk.lock();
         since.retain(|slot, _| risks.iter().any(|risk| risk.slot == *slot));
         let mut lasting = None;
         for Risk { slot, why, standby, is_lost } in risks {

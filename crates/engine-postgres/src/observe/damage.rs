@@ -9,9 +9,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep};
@@ -56,12 +57,12 @@ pub(crate) struct Damage {
 
 impl Damage {
     pub(crate) fn found(&self) -> Option<String> {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.found.lock().clone()
     }
 
     /// The copy was replaced.
     pub(crate) fn forget(&self) {
-        *self.found.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.found.lock() = None;
         self.end_doubt();
     }
 
@@ -78,7 +79,7 @@ impl Postgres {
     /// Records damage that was found while the process `database` ran. After its end, the copy may be
     /// another.
     pub(crate) fn mark_damaged(&self, database: u32, what: String) {
-        let mut found = self.damage.found.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut found = self.damage.found.lock();
         if found.is_none() && self.database_pid().is_ok_and(|running| running == database) {
             tracing::error!(what, "the data directory is damaged");
             *found = Some(what);

@@ -1,7 +1,7 @@
 //! Inspections that are never held up by a database that hangs.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -79,7 +79,7 @@ impl Postgres {
     /// as hung.
     fn add_process_state(&self, mut seen: Inspection, answered: Option<Moment>) -> Inspection {
         seen.add_process_state(self.guard.pids(), answered, self.clock.now());
-        seen.notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now());
+        seen.notices = self.notices.lock().list(self.clock.now());
         seen.flow_delay = Duration::from_micros(self.live().commit_delay_us);
         seen.following =
             self.live().link.map(|l| l.upstream.node).filter(|_| seen.role == Some(Role::Standby));
@@ -152,7 +152,7 @@ impl Postgres {
     }
 
     fn update_replay(&self, replay: ReplayProgress) -> (Option<Duration>, Option<String>) {
-        let mut monitor = self.replay_monitor.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut monitor = self.replay_monitor.lock();
         let (lag, problem) = monitor.update(replay, self.clock.now());
         (Some(lag), problem.map(|problem| replay_alarm(problem).to_owned()))
     }

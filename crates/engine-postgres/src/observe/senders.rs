@@ -1,7 +1,6 @@
 //! The connections that receive a primary's log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use tokio_postgres::{Client, Row};
@@ -67,15 +66,15 @@ impl Postgres {
 
     /// Those who recently received the log under the name of a standby, as texts for people.
     pub(crate) fn unauthorized_receivers(&self) -> Vec<String> {
-        self.unauthorized.lock().unwrap_or_else(PoisonError::into_inner).list(self.clock.now())
+        self.unauthorized.lock().list(self.clock.now())
     }
 
     fn record_unauthorized(&self, what: String) {
-        self.unauthorized.lock().unwrap_or_else(PoisonError::into_inner).add(what, self.clock.now());
+        self.unauthorized.lock().add(what, self.clock.now());
     }
 
     fn duplicates(&self, twice: BTreeSet<NodeName>) -> Vec<NodeName> {
-        self.unauthorized.lock().unwrap_or_else(PoisonError::into_inner).duplicates(twice, self.clock.now())
+        self.unauthorized.lock().duplicates(twice, self.clock.now())
     }
 }
 

@@ -4,7 +4,6 @@
 //! some hundred megabytes can hold up all commits behind it for many seconds.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio_postgres::Client;
@@ -68,8 +67,8 @@ impl Postgres {
     ) -> Option<String> {
         // Without enough standbys, the reason why commits wait is known already.
         let acknowledged = acknowledged(&self.live().sync, standbys).unwrap_or(written);
-        let is_stalled = self.backlog().update(written, acknowledged, self.clock.now());
-        let known = self.backlog().alarm.clone();
+        let is_stalled = self.backlog.lock().update(written, acknowledged, self.clock.now());
+        let known = self.backlog.lock().alarm.clone();
         if !is_stalled || known.is_some() || written.saturating_sub(acknowledged) < MIN_BACKLOG {
             return known;
         }
@@ -86,11 +85,7 @@ impl Postgres {
                  database {database:?}, see pg_stat_activity)"
             );
         }
-        Some(self.backlog().alarm.insert(alarm).clone())
-    }
-
-    fn backlog(&self) -> MutexGuard<'_, Backlog> {
-        self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
+        Some(self.backlog.lock().alarm.insert(alarm).clone())
     }
 }
 

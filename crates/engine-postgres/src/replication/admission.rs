@@ -4,7 +4,6 @@
 //! `NODE@TIME`, with the time of issue, and `pg_ident.conf` can match that.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::write_readable;
@@ -18,7 +17,7 @@ const END_SESSIONS: &str = "select pg_terminate_backend(pid) from pg_stat_ssl \
 impl Postgres {
     pub(crate) async fn admit_only(&self, members: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
         let names: Vec<String> = members.iter().flat_map(|(node, from)| name_patterns(node, *from)).collect();
-        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).clone_from(&names);
+        self.admitted.lock().clone_from(&names);
         if self.paths.conf.exists() {
             self.write_ident()?;
         }
@@ -37,7 +36,7 @@ impl Postgres {
 
     pub(crate) fn write_ident(&self) -> Result<(), EngineError> {
         let admin = self.account.is_other().then_some(self.account.name.as_str());
-        let names = self.admitted.lock().unwrap_or_else(PoisonError::into_inner);
+        let names = self.admitted.lock();
         write_readable(&self.paths.conf.join("pg_ident.conf"), &hba::render_ident(admin, &names))
     }
 }

@@ -5,9 +5,9 @@
 //! engine then reads the WAL files and the titles of the processes, and sends signals.
 
 use std::path::Path;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::MutexGuard;
 use rustix::process::Signal;
 use tokio::time::sleep;
 use tokio_postgres::error::SqlState;
@@ -42,7 +42,7 @@ pub(crate) struct ClosedRun {
 
 impl Postgres {
     fn closed_run(&self) -> MutexGuard<'_, Option<ClosedRun>> {
-        let mut run = self.closed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut run = self.closed.lock();
         run.take_if(|run| self.database_pid().ok() != Some(run.database));
         run
     }

@@ -162,7 +162,7 @@ impl Postgres {
         history: &EpochHistory,
     ) -> Result<LiveSettings, EngineError> {
         self.lock_tablespaces_for(history)?;
-        self.tuning().followed_at = Some(history.end);
+        self.tuning.lock().followed_at = Some(history.end);
         let folder = format!("link-{}", self.clock.wall().as_nanos());
         let path = self.paths.sockets.join(&folder);
         self.account.make_dir(&path)?;

@@ -99,7 +99,7 @@ impl Postgres {
             };
             this.check_timeline(epoch, &primary)?;
             // A database that has just started has little to write.
-            let has_followed = this.tuning().followed_at.is_some();
+            let has_followed = this.tuning.lock().followed_at.is_some();
             if is_planned || !has_followed {
                 session = this.lower_limits(session).await?;
             }

@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -300,7 +300,7 @@ impl Postgres {
 
     /// Remembers which part of the copy's log the primary does not have.
     pub(crate) fn set_diverged_log(&self, found: Option<DivergedLog>) {
-        *self.diverged_log.lock().unwrap_or_else(PoisonError::into_inner) = found;
+        *self.diverged_log.lock() = found;
     }
 
     /// Before a rebuild: saves the part of the log that the primary does not have, as a rewind does. The
@@ -309,7 +309,7 @@ impl Postgres {
     /// # Errors
     /// There is no space. Other errors do not stop a rebuild, because the old copy may be damaged.
     pub(crate) async fn save_diverged_log(&self) -> Result<(), EngineError> {
-        let found = self.diverged_log.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let found = self.diverged_log.lock().clone();
         let Some(DivergedLog { own, fork, epoch }) = found else { return Ok(()) };
         let _lock = self.operation_lock.lock().await;
         let saved = match self.control().await {

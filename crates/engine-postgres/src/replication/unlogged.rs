@@ -97,8 +97,14 @@ impl Postgres {
             return Ok(Vec::new());
         }
         let as_like = |name: &String| name.replace(['\\'], "\\\\").replace('%', "\\%").replace('_', "\\_");
-        let patterns: Vec<String> =
-            self.tuning().settings.disposable.iter().map(|name| as_like(name).replace('*', "%")).collect();
+        let patterns: Vec<String> = self
+            .tuning
+            .lock()
+            .settings
+            .disposable
+            .iter()
+            .map(|name| as_like(name).replace('*', "%"))
+            .collect();
         let (session, mut all) = (self.session().await?, Vec::new());
         let asked = "select datname::text from pg_database where oid = any ($1) and datallowconn \
             and not pg_is_in_recovery() order by 1";

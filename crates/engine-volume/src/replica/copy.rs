@@ -1,8 +1,9 @@
 //! The copy of the volume on a read replica.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_engine_core::EngineError;
 use trine_engine_core::guard::blocking;
@@ -88,7 +89,7 @@ impl ReplicaCopy {
     ) -> T {
         let this = self.clone();
         blocking(move || {
-            let mut volume = this.volume.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut volume = this.volume.lock();
             let done = work(&mut volume);
             let usable = volume.as_ref().filter(|volume| volume.is_consistent());
             this.newest.send_replace(usable.map(ReplicaVolume::position));

@@ -4,9 +4,9 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::UNIX_EPOCH;
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, mkdirat, openat};
 
 use super::ObjectInfo;
@@ -52,7 +52,7 @@ impl Directory {
     /// For root: makes the missing folders of the object `name`, each with the owner of the folder above it.
     /// The agent's user could not write to a folder of root. Returns the object's folder.
     pub(super) fn make_folders(&self, name: &str) -> io::Result<File> {
-        let _one = self.making_folders.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.making_folders.lock();
         let mut folder = File::open(&self.root)?;
         for part in name.split('/').take(name.matches('/').count()) {
             if folder.metadata()?.uid() != 0 && mkdirat(&folder, part, Mode::from_raw_mode(0o777)).is_ok() {

@@ -4,11 +4,12 @@
 //! new try takes another thread.
 
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -29,7 +30,7 @@ struct AbandonedCall {
 /// The abandoned calls that have not ended, the newest last. Threads belong to the process, and so does this.
 fn abandoned() -> MutexGuard<'static, Vec<AbandonedCall>> {
     static CALLS: Mutex<Vec<AbandonedCall>> = Mutex::new(Vec::new());
-    let mut calls = CALLS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut calls = CALLS.lock();
     calls.retain(|call| !call.task.is_finished());
     calls
 }

@@ -18,7 +18,7 @@ impl Volume {
 
     fn read_and_check(&self, from: u64, to: u64) -> Result<Option<Vec<u8>>, VolumeError> {
         let shared = &self.shared;
-        let progress = shared.state().progress;
+        let progress = shared.state.lock().progress;
         if progress.closed {
             return Err(VolumeError::Closed);
         }

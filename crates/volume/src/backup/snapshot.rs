@@ -52,7 +52,7 @@ impl Volume {
         chunk_size: usize,
     ) -> Result<Option<VolumeSnapshot>, VolumeError> {
         self.check_open()?;
-        let files = self.shared.applied_state();
+        let files = self.shared.applied_state.lock();
         // If the files are behind the journal's note, the last step has failed halfway, or the copy was
         // opened a moment ago.
         let needed = after.offset.max(self.shared.journal.applied());
@@ -79,7 +79,7 @@ impl Volume {
     }
 
     fn check_open(&self) -> Result<(), VolumeError> {
-        if self.shared.state().progress.closed { Err(VolumeError::Closed) } else { Ok(()) }
+        if self.shared.state.lock().progress.closed { Err(VolumeError::Closed) } else { Ok(()) }
     }
 }
 

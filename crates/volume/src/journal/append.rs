@@ -1,6 +1,6 @@
 //! Writing to the end of the log.
 
-use std::sync::MutexGuard;
+use parking_lot::MutexGuard;
 
 use super::{Journal, Tail};
 use crate::entry::{Entries, EntrySpan, HEADER, Header, LogMark, decode, encode};
@@ -24,7 +24,7 @@ impl Journal {
     /// changed then, and other operations may still succeed.
     pub(crate) fn stage(&self, op: &Op<'_>) -> Result<StagedEntry<'_>, VolumeError> {
         self.check_usable()?;
-        let mut tail = self.tail();
+        let mut tail = self.tail.lock();
         let mut buffer = std::mem::take(&mut tail.buffer);
         let end = encode(op, tail.end, &mut buffer);
         tail.buffer = buffer;
@@ -45,7 +45,7 @@ impl Journal {
         bytes: &[u8],
         mut check: impl FnMut(&Op<'_>, EntrySpan) -> Result<(), VolumeError>,
     ) -> Result<usize, VolumeError> {
-        let mut tail = self.tail();
+        let mut tail = self.tail.lock();
         let start = tail.end;
         let mut ends = Vec::new();
         let mut entries = Entries::new(bytes, start);

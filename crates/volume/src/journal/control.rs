@@ -1,6 +1,5 @@
 //! The control files beside the log: how far the log was durable and applied.
 
-use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,7 +25,7 @@ impl Journal {
     /// # Errors
     /// The errors of the disk.
     pub(crate) fn save_durable(&self) -> Result<(), VolumeError> {
-        let _one = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.flushing.lock();
         self.ignore_disk_full(self.write_lsn(DURABLE, self.durable()))
     }
 

@@ -6,8 +6,8 @@ mod segments;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::entry::{Entries, EntrySpan, HEADER, Header, LogMark, decode};
 use crate::storage::{CopyFile, Folder, Storage};
@@ -16,6 +16,7 @@ use crate::{Op, VolumeError};
 
 pub(crate) use control::CONTROL_FILES;
 use control::{APPLIED, DURABLE};
+use parking_lot::Mutex;
 
 /// The log, in files (segments) of [`Tuning::segment_size`] bytes.
 ///
@@ -99,7 +100,7 @@ impl Journal {
             failed: AtomicBool::new(false),
             flushing: Mutex::new(()),
         };
-        this.tail().add_mark(base);
+        this.tail.lock().add_mark(base);
         this.scan(base, &mut visit)?;
         let end = this.end().lsn;
         let applied = this.read_lsn(APPLIED)?;
@@ -131,7 +132,7 @@ impl Journal {
                     .map_err(|_| VolumeError::NewerLog { place: self.storage.place(), lsn: at.lsn })?;
                 visit(&op, EntrySpan { from: at.lsn, end: mark })?;
                 at = mark;
-                let mut tail = self.tail();
+                let mut tail = self.tail.lock();
                 tail.end = at;
                 tail.add_mark(at);
             }
@@ -178,13 +179,9 @@ impl Journal {
         Ok(done)
     }
 
-    fn tail(&self) -> MutexGuard<'_, Tail> {
-        self.tail.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the end of the log.
     pub(crate) fn end(&self) -> LogMark {
-        self.tail().end
+        self.tail.lock().end
     }
 
     /// Returns the LSN up to which the log is durable.
@@ -194,18 +191,18 @@ impl Journal {
 
     /// Returns the LSN from which on the log is kept. An entry with a known checksum ends there.
     pub(crate) fn start(&self) -> u64 {
-        let tail = self.tail();
+        let tail = self.tail.lock();
         tail.marks.first_key_value().map_or(tail.end.lsn, |(lsn, _)| *lsn)
     }
 
     /// Returns the last known checksum at or before `lsn`. `None`: this part of the log is no longer kept.
     pub(crate) fn last_mark_up_to(&self, lsn: u64) -> Option<LogMark> {
-        self.tail().marks.range(..=lsn).next_back().map(|(&lsn, &check)| LogMark { lsn, check })
+        self.tail.lock().marks.range(..=lsn).next_back().map(|(&lsn, &check)| LogMark { lsn, check })
     }
 
     /// Returns some LSNs with their checksums, for the next call of [`Journal::open`].
     pub(crate) fn marks(&self) -> BTreeMap<u64, u64> {
-        self.tail().marks.clone()
+        self.tail.lock().marks.clone()
     }
 
     /// Checks that the log can be used.
@@ -249,10 +246,10 @@ impl Journal {
     /// The errors of the disk. The state of the data on the disk is unknown then. Later calls return
     /// [`VolumeError::Closed`], because the disk could report success although data is lost.
     pub(crate) fn flush(&self) -> Result<(), VolumeError> {
-        let _one = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.flushing.lock();
         self.check_usable()?;
         let (end, names) = {
-            let mut tail = self.tail();
+            let mut tail = self.tail.lock();
             (tail.end.lsn, std::mem::take(&mut tail.names_changed))
         };
         let durable = self.durable();
@@ -280,7 +277,7 @@ impl Journal {
     /// The errors of the disk.
     pub(crate) fn checksum_at(&self, lsn: u64) -> Result<Option<u64>, VolumeError> {
         let (mut at, end) = {
-            let tail = self.tail();
+            let tail = self.tail.lock();
             if tail.end.lsn == lsn {
                 return Ok(Some(tail.end.check));
             }
@@ -308,9 +305,9 @@ impl Journal {
     pub(crate) fn truncate(&self, at: LogMark) -> Result<(), VolumeError> {
         // The control file is about to say that the log is durable up to `at`.
         self.flush()?;
-        let _one = self.flushing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _one = self.flushing.lock();
         self.check_usable()?;
-        let mut tail = self.tail();
+        let mut tail = self.tail.lock();
         let end = tail.end.lsn;
         if at.lsn >= end {
             return Ok(());

@@ -54,7 +54,7 @@ impl Journal {
         let error = || failed("make a file for the log in", &*self.storage);
         let segment = self.tuning.segment_size;
         let (next, old) = {
-            let mut tail = self.tail();
+            let mut tail = self.tail.lock();
             let old: Vec<u64> = tail.segments.range(..keep.min(tail.end.lsn) / segment).copied().collect();
             for number in &old {
                 tail.segments.remove(number);
@@ -84,7 +84,7 @@ impl Journal {
                 }
                 made => {
                     made.map_err(error())?;
-                    let mut tail = self.tail();
+                    let mut tail = self.tail.lock();
                     if tail.segments.insert(next) {
                         self.storage.rename(NEXT, CopyFile::Segment(next)).map_err(error())?;
                         tail.allocated.insert(next);

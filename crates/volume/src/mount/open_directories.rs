@@ -1,7 +1,9 @@
 //! Open directories.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::{Ino, SharedBytes};
 
@@ -22,7 +24,7 @@ struct Inner {
 impl OpenDirectories {
     /// Opens a directory. Returns its handle.
     pub(super) fn open(&self) -> u64 {
-        let mut inner = self.inner();
+        let mut inner = self.0.lock();
         inner.next += 1;
         let handle = inner.next;
         inner.open.insert(handle, Listing::default());
@@ -30,20 +32,16 @@ impl OpenDirectories {
     }
 
     pub(super) fn close(&self, handle: u64) {
-        self.inner().open.remove(&handle);
+        self.0.lock().open.remove(&handle);
     }
 
     pub(super) fn listing(&self, handle: u64) -> Option<Listing> {
-        self.inner().open.get(&handle).cloned()
+        self.0.lock().open.get(&handle).cloned()
     }
 
     pub(super) fn set_listing(&self, handle: u64, listing: Listing) {
-        if let Some(open) = self.inner().open.get_mut(&handle) {
+        if let Some(open) = self.0.lock().open.get_mut(&handle) {
             *open = listing;
         }
-    }
-
-    fn inner(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

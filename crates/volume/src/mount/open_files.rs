@@ -1,7 +1,8 @@
 //! The files that are open.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::Ino;
 
@@ -11,12 +12,12 @@ pub(super) struct OpenFiles(Mutex<HashMap<Ino, u64>>);
 
 impl OpenFiles {
     pub(super) fn open(&self, ino: Ino) {
-        *self.counts().entry(ino).or_default() += 1;
+        *self.0.lock().entry(ino).or_default() += 1;
     }
 
     /// Records that the file was closed once. Returns true if the file is no longer open.
     pub(super) fn close(&self, ino: Ino) -> bool {
-        let mut counts = self.counts();
+        let mut counts = self.0.lock();
         match counts.get_mut(&ino) {
             Some(count) if *count > 1 => {
                 *count -= 1;
@@ -30,11 +31,7 @@ impl OpenFiles {
     }
 
     pub(super) fn is_open(&self, ino: Ino) -> bool {
-        self.counts().contains_key(&ino)
-    }
-
-    fn counts(&self) -> MutexGuard<'_, HashMap<Ino, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().contains_key(&ino)
     }
 }
 

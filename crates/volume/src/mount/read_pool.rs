@@ -1,12 +1,13 @@
 //! Reads, which may wait for a disk.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 
 use fuser::ReplyData;
+use parking_lot::Mutex;
 
 use crate::{Ino, MountBackend};
 
@@ -63,7 +64,7 @@ impl<S: MountBackend> ReadPool<S> {
 
 fn serve<S: MountBackend>(backend: &S, queue: &Mutex<Receiver<ReadRequest>>) {
     loop {
-        let next = queue.lock().unwrap_or_else(PoisonError::into_inner).recv();
+        let next = queue.lock().recv();
         match next {
             Ok(read) => answer(backend, read),
             Err(_) => return,

@@ -1,7 +1,8 @@
 //! Removed files.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::{Ino, Inode};
 
@@ -15,19 +16,15 @@ impl RemovedInodes {
     /// file at any time after the answer.
     pub(super) fn add(&self, ino: Ino, mut inode: Inode) {
         inode.links = 0;
-        self.inodes().insert(ino, inode);
+        self.0.lock().insert(ino, inode);
     }
 
     pub(super) fn get(&self, ino: Ino) -> Option<Inode> {
-        self.inodes().get(&ino).cloned()
+        self.0.lock().get(&ino).cloned()
     }
 
     /// Called when the kernel forgets the file.
     pub(super) fn forget(&self, ino: Ino) {
-        self.inodes().remove(&ino);
-    }
-
-    fn inodes(&self) -> MutexGuard<'_, HashMap<Ino, Inode>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().remove(&ino);
     }
 }

@@ -1,7 +1,6 @@
 //! Computes the checksums of content that has none: of an older version, an adoption or a restore.
 
 use std::io;
-use std::sync::PoisonError;
 use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
@@ -10,7 +9,6 @@ use super::{SECTOR, ZEROS, place, sum, whole_sectors};
 use crate::apply::CheckpointData;
 use crate::backup::to_index;
 use crate::shared::Shared;
-use crate::state::State;
 use crate::storage::CopyFile;
 use crate::{Ino, VolumeError};
 
@@ -37,14 +35,14 @@ impl Shared {
             let done = self.backfill_step()?;
             unsaved += done;
             if (unsaved >= SAVE_INTERVAL || !self.lacks_sums())
-                && self.hand_over_checkpoint(&mut self.applied_state(), ready)?
+                && self.hand_over_checkpoint(&mut self.applied_state.lock(), ready)?
             {
                 unsaved = 0;
             }
             let pause = if done == 0 { IDLE_PAUSE } else { Duration::from_secs_f64(done as f64 / PACE) };
-            let waited =
-                self.applied.wait_timeout_while(self.state(), pause, |s: &mut State| !s.progress.closed);
-            if waited.unwrap_or_else(PoisonError::into_inner).0.progress.closed {
+            let mut state = self.state.lock();
+            self.applied.wait_while_for(&mut state, |s| !s.progress.closed, pause);
+            if state.progress.closed {
                 break;
             }
         }
@@ -52,22 +50,22 @@ impl Shared {
     }
 
     fn lacks_sums(&self) -> bool {
-        let state = self.sums.state();
+        let state = self.sums.state.lock();
         state.next.0 < state.first_new
     }
 
     /// Does one step. Returns the bytes that it counts for, or 0 if no step is possible.
     pub(crate) fn backfill_step(&self) -> Result<u64, VolumeError> {
-        let is_low = self.state().disk_space.is_low();
-        let mut files = self.applied_state();
+        let is_low = self.state.lock().disk_space.is_low();
+        let mut files = self.applied_state.lock();
         // Until the log of the opening is applied, the objects are in the state that a crash has left.
         if !self.lacks_sums() || is_low || files.at.lsn < self.opened_at() {
             return Ok(0);
         }
-        let (ino, offset) = self.sums.state().next;
+        let (ino, offset) = self.sums.state.lock().next;
         let size = files.tree.size(ino).unwrap_or(0);
         let Some(data) = self.storage.next_data(CopyFile::Object(ino), offset).filter(|at| *at < size) else {
-            self.sums.state().next = (files.tree.file_after(ino).unwrap_or(files.tree.next()), 0);
+            self.sums.state.lock().next = (files.tree.file_after(ino).unwrap_or(files.tree.next()), 0);
             return Ok(MIN_STEP);
         };
         let range = whole_sectors(&(data..size.min(data + STEP)));
@@ -82,7 +80,7 @@ impl Shared {
             }
             added => added.map_err(self.failed("add checksums in"))?,
         }
-        self.sums.state().next = (ino, range.end);
+        self.sums.state.lock().next = (ino, range.end);
         Ok((range.end - range.start).max(MIN_STEP))
     }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::Range;
-use std::sync::{MutexGuard, PoisonError};
 
 use rustix::io::Errno;
 
@@ -48,16 +47,12 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
 }
 
 impl Shared {
-    pub(crate) fn damage(&self) -> MutexGuard<'_, VolumeDamage> {
-        self.damage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn note_damaged_sectors(&self, ino: Ino, sectors: &[u64]) {
         // The folder of a closed copy may be removed or replaced.
-        if sectors.is_empty() || self.state().progress.closed {
+        if sectors.is_empty() || self.state.lock().progress.closed {
             return;
         }
-        let mut damage = self.damage();
+        let mut damage = self.damage.lock();
         let room = MAX_SECTORS.saturating_sub(damage.sectors.len());
         damage.sectors.extend(sectors.iter().take(room).map(|at| (ino, *at)));
     }
@@ -69,8 +64,8 @@ impl Shared {
             VolumeError::Missing(_) => "its checkpoint is missing",
             _ => return,
         };
-        if !self.state().progress.closed {
-            self.damage().other = Some(what);
+        if !self.state.lock().progress.closed {
+            self.damage.lock().other = Some(what);
         }
     }
 }
@@ -79,11 +74,11 @@ impl Volume {
     /// The damage that is known in this copy. Never waits for the disk.
     #[must_use]
     pub fn damage(&self) -> VolumeDamage {
-        self.shared.damage().clone()
+        self.shared.damage.lock().clone()
     }
 
     /// Takes over the damage that was known when this copy was last open.
     pub fn set_damage(&self, damage: VolumeDamage) {
-        *self.shared.damage() = damage;
+        *self.shared.damage.lock() = damage;
     }
 }

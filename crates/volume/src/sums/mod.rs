@@ -11,8 +11,9 @@ mod reading;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock};
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -75,7 +76,7 @@ impl SumsState {
 pub(crate) struct Checksums {
     storage: Arc<dyn Storage>,
     /// Never locked while a thread waits for the disk.
-    state: Mutex<SumsState>,
+    pub(crate) state: Mutex<SumsState>,
 }
 
 /// The result of [`Checksums::read`].
@@ -101,14 +102,10 @@ impl Checksums {
         Ok(Self { storage, state: Mutex::new(state) })
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, SumsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Replaces `buffer` with a range of a file, and checks all sectors that the range touches. A sector that
     /// changes meanwhile may seem wrong.
     pub(crate) fn read(&self, ino: Ino, range: &Range<u64>, buffer: &mut Vec<u8>) -> io::Result<CheckedRead> {
-        let summed_until = self.state().summed_until(ino);
+        let summed_until = self.state.lock().summed_until(ino);
         let is_current = self.is_current(ino)?;
         let whole = whole_sectors(range);
         buffer.clear();
@@ -170,7 +167,7 @@ impl Checksums {
 
     /// Whether the file of checksums is at least as new as it has to be.
     fn is_current(&self, ino: Ino) -> io::Result<bool> {
-        let Some(least) = self.state().versions.get(&ino).copied() else { return Ok(true) };
+        let Some(least) = self.state.lock().versions.get(&ino).copied() else { return Ok(true) };
         let mut found = [0; VERSION_SIZE as usize];
         self.storage.read(CopyFile::Sums(ino), 0, &mut found)?;
         Ok(u64::from_le_bytes(found) >= least)
@@ -179,15 +176,15 @@ impl Checksums {
     /// Gives a file its next version. An outdated file stays so, unless it is empty now.
     pub(crate) fn raise_version(&self, ino: Ino, size: u64) -> io::Result<()> {
         if size == 0 || self.is_current(ino)? {
-            let version = self.state().versions.get(&ino).map_or(1, |version| version + 1);
+            let version = self.state.lock().versions.get(&ino).map_or(1, |version| version + 1);
             self.storage.write(CopyFile::Sums(ino), 0, &version.to_le_bytes())?;
-            self.state().versions.insert(ino, version);
+            self.state.lock().versions.insert(ino, version);
         }
         Ok(())
     }
 
     pub(crate) fn remove(&self, ino: Ino) -> io::Result<()> {
-        self.state().versions.remove(&ino);
+        self.state.lock().versions.remove(&ino);
         self.storage.remove(CopyFile::Sums(ino))
     }
 
@@ -222,7 +219,7 @@ impl Checksums {
             let part = bytes.iter_mut().take(to_index(range.end - at)).skip(to_index(from - at));
             part.zip(new_bytes(from).iter().chain(&ZEROS)).for_each(|(byte, new)| *byte = *new);
             *before = self.read_sums(ino, &(at..at + SECTOR))?.pop().unwrap_or(0);
-            let is_unknown = *before == 0 && at >= self.state().summed_until(ino);
+            let is_unknown = *before == 0 && at >= self.state.lock().summed_until(ino);
             // What is wrong before the change stays wrong by as much.
             let error = if is_unknown || merges.is_unrecorded(mark) { 0 } else { *before ^ old };
             *after = sum(&bytes) ^ error;

@@ -30,7 +30,7 @@ impl Shared {
             return Ok(read.stored);
         }
         // The content may have changed during the read. It can't while this lock is held.
-        let mut files = self.applied_state();
+        let mut files = self.applied_state.lock();
         let mut read = self.sums.read(ino, range, buffer);
         if let Ok(read) = &mut read {
             // A crash has left these sectors in any state, and the log will put them right.

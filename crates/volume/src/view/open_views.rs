@@ -1,6 +1,8 @@
 //! The open views of a replica's volume, as the log must respect them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use super::overlay::Overlay;
 use crate::op::overwritten;
@@ -32,7 +34,7 @@ impl OpenViews {
     }
 
     pub(super) fn add(&self, overlay: &Arc<Overlay>) -> Result<(), VolumeError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         if state.overlays.len() >= MAX_VIEWS {
             return Err(VolumeError::TooManyViews);
         }
@@ -43,7 +45,7 @@ impl OpenViews {
     /// Closes a view, and removes the objects that only this view has needed.
     pub(super) fn close(&self, overlay: &Arc<Overlay>, why: &str) {
         overlay.close(why);
-        let ViewsState { overlays, kept } = &mut *self.state();
+        let ViewsState { overlays, kept } = &mut *self.state.lock();
         overlays.retain(|other| !Arc::ptr_eq(other, overlay));
         // An object that can't be removed now is tried again with the next view.
         kept.retain(|ino| {
@@ -55,7 +57,7 @@ impl OpenViews {
     /// Closes all views. They never touch the volume's folder again: the next user of the folder removes the
     /// objects that were kept.
     pub(super) fn close_all(&self, why: &str) {
-        let state = std::mem::take(&mut *self.state());
+        let state = std::mem::take(&mut *self.state.lock());
         state.overlays.iter().for_each(|overlay| overlay.close(why));
     }
 
@@ -63,7 +65,7 @@ impl OpenViews {
     /// closed, and the log goes on.
     pub(super) fn save_before(&self, op: &Op<'_>) {
         let Some((ino, range)) = overwritten(op) else { return };
-        for overlay in &self.state().overlays {
+        for overlay in &self.state.lock().overlays {
             if let Err(error) = overlay.unshare(ino, &range) {
                 overlay.close_after_error(&error);
             }
@@ -72,15 +74,11 @@ impl OpenViews {
 
     /// Returns true if a view needs the object of a removed file. The object is then removed with this view.
     pub(super) fn keep(&self, ino: Ino) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let is_needed = state.overlays.iter().any(|overlay| overlay.needs(ino));
         if is_needed {
             state.kept.push(ino);
         }
         is_needed
-    }
-
-    fn state(&self) -> MutexGuard<'_, ViewsState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,8 +3,9 @@
 use std::collections::HashMap;
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use tokio::sync::watch;
 
 use super::frozen_file::FrozenFile;
@@ -42,7 +43,7 @@ impl Overlay {
 
     /// Fills `buffer`, which contains zeros, with the content from `offset` on.
     pub(super) fn read(&self, ino: Ino, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let files = self.files();
+        let files = self.files.read();
         self.check_open()?;
         let (mut at, end) = (offset, offset.saturating_add(buffer.len() as u64));
         while at < end {
@@ -62,11 +63,11 @@ impl Overlay {
     /// Copies the shared blocks of `range` into the view's own object. After this, the range can change in
     /// either object.
     pub(super) fn unshare(&self, ino: Ino, range: &Range<u64>) -> io::Result<()> {
-        let Some(mut rest) = self.files().get(&ino).map(|file| file.blocks_around(range)) else {
+        let Some(mut rest) = self.files.read().get(&ino).map(|file| file.blocks_around(range)) else {
             return Ok(());
         };
         while !rest.is_empty() {
-            let mut files = self.files_mut();
+            let mut files = self.files.write();
             let Some(file) = files.get_mut(&ino) else { break };
             let Some(shared) = file.first_shared(rest.clone(), COPY_STEP) else { break };
             let mut bytes = vec![0; to_index(shared.end - shared.start)];
@@ -84,7 +85,7 @@ impl Overlay {
     pub(super) fn change(&self, op: &Op<'_>, gone: &[Ino]) -> io::Result<()> {
         match (op, overwritten(op)) {
             (Op::Resize { ino, size, .. }, _) => {
-                let mut files = self.files_mut();
+                let mut files = self.files.write();
                 files.entry(*ino).and_modify(|file| file.shorten(*size));
                 self.above.shorten(CopyFile::Object(*ino), *size)?;
             }
@@ -99,7 +100,7 @@ impl Overlay {
             _ => {}
         }
         for ino in gone {
-            self.files_mut().remove(ino);
+            self.files.write().remove(ino);
             self.above.remove(CopyFile::Object(*ino))?;
         }
         Ok(())
@@ -107,13 +108,13 @@ impl Overlay {
 
     /// Whether the view may still read the replica's object of this file.
     pub(super) fn needs(&self, ino: Ino) -> bool {
-        self.files().contains_key(&ino)
+        self.files.read().contains_key(&ino)
     }
 
     /// Refuses all later reads. When this returns, the view reads nothing of the replica's objects any more.
     /// The first reason stays.
     pub(super) fn close(&self, why: &str) {
-        let mut files = self.files_mut();
+        let mut files = self.files.write();
         *files = HashMap::new();
         self.close_reason.send_modify(|reason| {
             reason.get_or_insert_with(|| why.to_owned());
@@ -129,13 +130,5 @@ impl Overlay {
 
     pub(super) fn check_open(&self) -> io::Result<()> {
         self.close_reason.borrow().as_ref().map_or(Ok(()), |why| Err(io::Error::other(why.clone())))
-    }
-
-    fn files(&self) -> RwLockReadGuard<'_, HashMap<Ino, FrozenFile>> {
-        self.files.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn files_mut(&self) -> RwLockWriteGuard<'_, HashMap<Ino, FrozenFile>> {
-        self.files.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

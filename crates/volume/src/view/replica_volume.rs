@@ -1,8 +1,9 @@
 //! The volume of a read replica.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trine_protocol::Position;
 
 use super::open_views::OpenViews;

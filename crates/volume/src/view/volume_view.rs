@@ -1,7 +1,8 @@
 //! A view: a replica's volume at one LSN, as the storage of a mount.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use trine_protocol::Position;
 
@@ -36,7 +37,7 @@ impl VolumeView {
     /// Closes the view: each later read or change fails, and another view can be opened. Blocks until the
     /// view's folder is no longer used. The caller removes this folder.
     pub fn close(&self) {
-        let _one = self.lock_writes();
+        let _one = self.write_lock.lock();
         self.views.close(&self.overlay, "the view is closed");
     }
 
@@ -46,26 +47,18 @@ impl VolumeView {
         let mut reason = self.overlay.close_reason.subscribe();
         reason.wait_for(Option::is_some).await.ok().and_then(|why| why.clone()).unwrap_or_default()
     }
-
-    fn tree(&self) -> MutexGuard<'_, Tree> {
-        self.tree.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock_writes(&self) -> MutexGuard<'_, ()> {
-        self.write_lock.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl MountBackend for VolumeView {
     fn with_tree<T>(&self, read: impl FnOnce(&Tree) -> T) -> T {
-        read(&self.tree())
+        read(&self.tree.lock())
     }
 
     fn change<'a, T>(&self, make: impl FnOnce(&Tree) -> Result<(Op<'a>, T), Errno>) -> Result<T, Errno> {
-        let _one = self.lock_writes();
+        let _one = self.write_lock.lock();
         self.overlay.check_open().map_err(|_| Errno::IO)?;
         let space = self.overlay.above.disk_space().map_err(|_| Errno::IO)?;
-        let mut tree = self.tree();
+        let mut tree = self.tree.lock();
         let (op, answer) = make(&tree)?;
         let size = bytes_needed(&op);
         if size > 0 && !space.fits(size, needs_file(&op, &tree)) {
@@ -81,7 +74,7 @@ impl MountBackend for VolumeView {
     }
 
     fn read(&self, ino: Ino, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
-        let size = self.tree().size(ino).ok_or(Errno::NOENT)?;
+        let size = self.tree.lock().size(ino).ok_or(Errno::NOENT)?;
         let mut content = vec![0; to_index(size.saturating_sub(offset)).min(len)];
         self.overlay.read(ino, offset, &mut content).map_err(|error| {
             tracing::error!(%error, place = self.overlay.above.place(), ?ino, "can't read a file's content");

@@ -1,8 +1,7 @@
 //! Shows the plan and the progress of a restore.
 
-use std::sync::{Mutex, PoisonError};
-
 use indicatif::ProgressBar;
+use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use trine_agent::CatalogView;
 use trine_engine_core::OffsetUnit;
@@ -74,7 +73,7 @@ pub(crate) fn log_bar(plan: &RestorePlan) -> ProgressBar {
 /// Shows the progress on stderr. The last bar disappears when the result is dropped.
 pub(crate) fn observer() -> impl Fn(RestoreEvent<'_>) + Send + Sync {
     let bar = Mutex::new(ProgressBar::hidden());
-    move |event| show(&mut bar.lock().unwrap_or_else(PoisonError::into_inner), event)
+    move |event| show(&mut bar.lock(), event)
 }
 
 fn show(bar: &mut ProgressBar, event: RestoreEvent<'_>) {
