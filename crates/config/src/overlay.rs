@@ -1,9 +1,9 @@
 //! Lays the cluster specification over a node's file.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
 use std::io::ErrorKind;
 use std::path::Path;
-use std::{fmt, fs};
 
 use toml::Value;
 use trine_api::SettingEffect;
@@ -44,7 +44,8 @@ fn checksum(json: &serde_json::Value) -> serde_json::Value {
 }
 
 /// What a [`Config`] was made from.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug("ConfigSource(…)")] // The file may contain credentials.
 pub struct ConfigSource {
     pub(crate) text: String,
     in_file: BTreeSet<String>,
@@ -53,13 +54,6 @@ pub struct ConfigSource {
     /// The keys that have a meaning in this configuration, and their values.
     pub(crate) effective: BTreeMap<String, Option<String>>,
     pub(crate) machine: Option<MachineSize>,
-}
-
-/// The file may contain credentials.
-impl fmt::Debug for ConfigSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ConfigSource").finish_non_exhaustive()
-    }
 }
 
 pub(crate) fn parse_file(path: &Path, text: &str) -> Result<Config, ConfigError> {

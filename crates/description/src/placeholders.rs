@@ -10,7 +10,9 @@ use super::template::Placeholder;
 
 /// The values of the placeholders on one node.
 /// [`DatabaseDescription::resolve`](super::DatabaseDescription::resolve) uses them.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Does not show the password, so that logs do not contain it.
+#[debug("Placeholders({}, {}:{})", dir.display(), address, port)]
 pub struct Placeholders {
     /// `{data}`: the data directory of the database.
     pub data: PathBuf,
@@ -82,12 +84,5 @@ impl Placeholders {
             // These two occur only in URIs, which are not resolved here.
             Placeholder::Host | Placeholder::Hosts => String::new(),
         }
-    }
-}
-
-/// Does not show the password, so that logs do not contain it.
-impl std::fmt::Debug for Placeholders {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "Placeholders({}, {}:{})", self.dir.display(), self.address, self.port)
     }
 }

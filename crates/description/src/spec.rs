@@ -138,7 +138,9 @@ pub struct StopMethod {
 }
 
 /// A database on a node, ready to be started.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+// Does not show the environment and the files, which may contain the password.
+#[debug("DatabaseSpec({program:?}, {account:?}, {listen:?})")]
 pub struct DatabaseSpec {
     /// The user that runs the database.
     pub account: Account,
@@ -170,15 +172,6 @@ pub struct DatabaseSpec {
     pub stop: StopMethod,
     pub(super) files: Vec<(PathBuf, String)>,
     pub(super) description: Arc<DatabaseDescription>,
-}
-
-/// Does not show the environment and the files, which may contain the password.
-impl std::fmt::Debug for DatabaseSpec {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut s = f.debug_struct("DatabaseSpec");
-        s.field("program", &self.program).field("account", &self.account).field("listen", &self.listen);
-        s.finish_non_exhaustive()
-    }
 }
 
 impl DatabaseSpec {

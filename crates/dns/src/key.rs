@@ -1,7 +1,5 @@
 //! The key that signs updates, from a key file of BIND (`tsig-keygen`).
 
-use std::fmt;
-
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hickory_proto::rr::rdata::tsig::TsigAlgorithm;
 use hickory_proto::rr::{Name, TSigner};
@@ -10,7 +8,8 @@ use hickory_proto::rr::{Name, TSigner};
 const MAX_CLOCK_DIFFERENCE: u16 = 300;
 
 /// A secret that this node shares with a DNS server.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("UpdateKey({})", self.0.signer_name())] // Shows no secret.
 pub struct UpdateKey(pub(crate) TSigner);
 
 /// A key file can't be used.
@@ -56,13 +55,6 @@ impl UpdateKey {
             TSigner::new(secret, algorithm, signer_name, MAX_CLOCK_DIFFERENCE).ok()
         });
         signer.map(Self).ok_or_else(|| wrong("algorithm", "use hmac-sha256"))
-    }
-}
-
-/// Shows no secret.
-impl fmt::Debug for UpdateKey {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "UpdateKey({})", self.0.signer_name())
     }
 }
 

@@ -4,7 +4,6 @@
 //! was read before. So of two nodes that believe to lead, the late one can't overwrite the names of a newer
 //! epoch.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +27,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const MESSAGE_ID: u16 = 1;
 
 /// Writes the names of a cluster to another DNS server.
+#[derive(derive_more::Debug)]
+#[debug("DnsUpdater({})", server)]
 pub struct DnsUpdater {
     zone: DnsZone,
     server: HostPort,
@@ -79,12 +80,6 @@ pub enum UpdateError {
         /// The epoch on the server.
         epoch: Epoch,
     },
-}
-
-impl fmt::Debug for DnsUpdater {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "DnsUpdater({})", self.server)
-    }
 }
 
 impl DnsUpdater {

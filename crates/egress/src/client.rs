@@ -1,7 +1,6 @@
 //! The HTTP client. It never follows a redirect, so only the configuration says which server is called.
 
 use std::error::Error;
-use std::fmt;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -26,15 +25,11 @@ use trine_platform::{BoxFuture, BoxStream, Network, error_chain};
 use crate::proxy::{ProxyRules, server_of, tunnel};
 
 /// Sends requests with bodies of the type `B`.
+#[derive(derive_more::Debug)]
+#[debug("HttpClient")]
 pub struct HttpClient<B> {
     connections: Client<HttpDialer, B>,
     proxies: ProxyRules,
-}
-
-impl<B> fmt::Debug for HttpClient<B> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("HttpClient")
-    }
 }
 
 impl<B> HttpClient<B>

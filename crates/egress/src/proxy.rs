@@ -1,6 +1,6 @@
 //! HTTP proxies: which server is reached through one, and the tunnel for TLS.
 
-use std::{fmt, io};
+use std::io;
 
 use http::header::{HOST, PROXY_AUTHORIZATION};
 use http::{Request, StatusCode, Uri};
@@ -16,7 +16,8 @@ const NEVER_PROXIED: &str =
     "localhost,127.0.0.0/8,::1,169.254.0.0/16,fe80::/10,fd00:ec2::/32,fd20:ce::254,metadata.google.internal";
 
 /// Says which proxy leads to a server. By default, none does.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+#[debug("ProxyRules")] // Shows no password.
 pub struct ProxyRules {
     /// The URL of the proxy for `https://`.
     pub https: Option<String>,
@@ -56,13 +57,6 @@ impl ProxyRules {
                 "can't use the proxy: set {variable}=http://[USER:PASSWORD@]HOST:PORT"
             ))),
         }
-    }
-}
-
-/// Shows no password.
-impl fmt::Debug for ProxyRules {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("ProxyRules")
     }
 }
 

@@ -19,12 +19,15 @@ use trine_protocol::ClientOrigin;
 use crate::backlog::BackloggedStream;
 
 /// A two-way stream.
+#[derive(derive_more::From)]
 pub enum Conn {
     /// A client's TCP connection.
     Client(MonitoredStream),
     /// A TCP socket of a database.
+    #[from]
     Tcp(TcpStream),
     /// A Unix socket.
+    #[from]
     Unix(UnixStream),
     /// A client's connection that is encrypted with TLS.
     Tls(Box<TlsStream<PrefixedStream>>),
@@ -96,18 +99,6 @@ impl fmt::Debug for Conn {
             Self::Tls(_) => "Tls",
             Self::Boxed(_) => "Boxed",
         })
-    }
-}
-
-impl From<TcpStream> for Conn {
-    fn from(s: TcpStream) -> Self {
-        Self::Tcp(s)
-    }
-}
-
-impl From<UnixStream> for Conn {
-    fn from(s: UnixStream) -> Self {
-        Self::Unix(s)
     }
 }
 
@@ -238,8 +229,10 @@ pub(crate) async fn accept_tls(
 }
 
 /// The listener of an endpoint.
+#[derive(derive_more::From)]
 pub enum EndpointListener {
     /// A TCP listener of the operating system.
+    #[from]
     Tcp(TcpListener),
     /// A listener of a [`trine_platform::Network`]. Its `accept` must be cancel-safe: the endpoint drops the
     /// future at each change of the route.
@@ -269,12 +262,6 @@ impl EndpointListener {
             Self::Tcp(l) => TcpListener::local_addr(l),
             Self::Boxed(l) => l.local_addr(),
         }
-    }
-}
-
-impl From<TcpListener> for EndpointListener {
-    fn from(l: TcpListener) -> Self {
-        Self::Tcp(l)
     }
 }
 

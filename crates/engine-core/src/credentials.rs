@@ -1,6 +1,5 @@
 //! The passwords and certificates of a database. They change while it runs.
 
-use std::fmt;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -21,7 +20,8 @@ pub struct Credentials {
 }
 
 /// The [`Credentials`] that the parts of an engine share.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SharedCredentials(…)")] // Shows no secret.
 pub struct SharedCredentials(Arc<Mutex<Arc<Credentials>>>);
 
 impl SharedCredentials {
@@ -63,12 +63,5 @@ impl SharedCredentials {
             outcome = login(password.clone()).await;
         }
         outcome
-    }
-}
-
-/// Shows no secret.
-impl fmt::Debug for SharedCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SharedCredentials(…)")
     }
 }

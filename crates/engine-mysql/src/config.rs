@@ -11,7 +11,8 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::dialect::Dialect;
 
 /// The configuration of the engine on this node.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("MysqlConfig({me:?}, {dir:?})")]
 pub struct MysqlConfig {
     /// The kind of database.
     pub dialect: Dialect,
@@ -45,10 +46,4 @@ pub struct MysqlConfig {
 pub fn server_id(node: &NodeName) -> u32 {
     // Zero means "none" to the database.
     u32::try_from(xxh3_64(node.as_str().as_bytes()) & 0x7fff_ffff).unwrap_or(1).max(1)
-}
-
-impl std::fmt::Debug for MysqlConfig {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("MysqlConfig").field("me", &self.me).field("dir", &self.dir).finish_non_exhaustive()
-    }
 }

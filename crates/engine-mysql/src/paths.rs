@@ -1,6 +1,5 @@
 //! The paths of all files of one node's database.
 
-use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use trine_engine_core::EngineError;
@@ -14,16 +13,8 @@ const PRIVATE_SOCKET: &str = "private.sock";
 pub(super) const BINLOG_PREFIX: &str = "binlog.";
 
 /// The folders and files below a node's folder.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Deref)]
 pub(super) struct MysqlPaths(DatabasePaths);
-
-impl Deref for MysqlPaths {
-    type Target = DatabasePaths;
-
-    fn deref(&self) -> &DatabasePaths {
-        &self.0
-    }
-}
 
 impl MysqlPaths {
     /// Creates the folders that every operation needs.

@@ -1,7 +1,6 @@
 //! The client that checks whether a writer endpoint serves MariaDB or MySQL.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -29,6 +28,8 @@ const MAX_POLLS: usize = 7;
 
 /// A client with the user `app`. It writes nothing: `app` has no table that every cluster has, and each write
 /// would add a transaction to the binary log. Instead, the client asks whether commits wait for a standby.
+#[derive(derive_more::Debug)]
+#[debug("MysqlProbe(…)")] // Does not show the password.
 pub(super) struct MysqlProbe {
     info: &'static DialectInfo,
     credentials: SharedCredentials,
@@ -75,13 +76,6 @@ impl MysqlProbe {
             }
         }
         Ok(ProbeAnswer::WritesWait)
-    }
-}
-
-/// Does not show the password.
-impl fmt::Debug for MysqlProbe {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("MysqlProbe").finish_non_exhaustive()
     }
 }
 

@@ -83,7 +83,8 @@ pub use replication::follow::{has_diverged, is_log_missing};
 const MAX_IDLE: usize = 3;
 
 /// The configuration of PostgreSQL on this node.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("PostgresConfig({me:?}, {dir:?})")]
 pub struct PostgresConfig {
     /// The name of this node.
     pub me: NodeName,
@@ -116,12 +117,6 @@ pub struct PostgresConfig {
     pub key: PathBuf,
     /// How a guard is started.
     pub guard: GuardCommand,
-}
-
-impl std::fmt::Debug for PostgresConfig {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("PostgresConfig").field("me", &self.me).field("dir", &self.dir).finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]

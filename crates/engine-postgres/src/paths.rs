@@ -1,6 +1,5 @@
 //! The paths of everything that belongs to one node's database.
 
-use std::ops::Deref;
 use std::path::{Path, PathBuf};
 
 use trine_engine_core::EngineError;
@@ -18,8 +17,9 @@ fn socket_name(port: u16) -> String {
 }
 
 /// The folders and files below a node's folder.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, derive_more::Deref)]
 pub(super) struct PgPaths {
+    #[deref]
     common: DatabasePaths,
     /// The folder for the tablespaces of the copies.
     pub(super) tablespaces: PathBuf,
@@ -27,14 +27,6 @@ pub(super) struct PgPaths {
     pub(super) rewind_mark: PathBuf,
     /// The parts of the log that rewinds have cut off.
     pub(super) kept: PathBuf,
-}
-
-impl Deref for PgPaths {
-    type Target = DatabasePaths;
-
-    fn deref(&self) -> &DatabasePaths {
-        &self.common
-    }
 }
 
 impl PgPaths {

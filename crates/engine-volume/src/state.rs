@@ -1,6 +1,5 @@
 //! The engine's state on this node: the copy of the volume, whether it is open, and in which role.
 
-use std::fmt;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
@@ -31,6 +30,8 @@ use super::sync_watch::SyncWatch;
 pub(super) const FIRST: Epoch = Epoch(1);
 
 /// The state of the engine.
+#[derive(derive_more::Debug)]
+#[debug("VolumeEngine({:?})", self.config.me)]
 pub(super) struct EngineState {
     pub(super) config: VolumeConfig,
     pub(super) paths: Paths,
@@ -74,12 +75,6 @@ pub(super) struct OpenState {
     pub(super) damage: VolumeDamage,
     /// Why the last database ended.
     pub(super) end_reason: Option<String>,
-}
-
-impl fmt::Debug for EngineState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("VolumeEngine").field("me", &self.config.me).finish_non_exhaustive()
-    }
 }
 
 impl EngineState {

@@ -15,6 +15,8 @@ use crate::{Gauge, Instrument, MetricKind, Reading};
 ///
 /// The methods hold a lock for moments. A thread that must never wait for another one gets its value from
 /// [`with`](Self::with) once and keeps it.
+#[derive(derive_more::Debug)]
+#[debug("Family({:?})", self.0.labels)]
 pub struct Family<I, const N: usize>(Arc<Inner<I, N>>);
 
 struct Inner<I, const N: usize> {
@@ -96,12 +98,6 @@ fn escape(value: &str) -> String {
 impl<I, const N: usize> Clone for Family<I, N> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
-    }
-}
-
-impl<I, const N: usize> fmt::Debug for Family<I, N> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Family").field("labels", &self.0.labels).finish_non_exhaustive()
     }
 }
 

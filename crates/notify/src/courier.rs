@@ -1,6 +1,5 @@
 //! Delivers one notification.
 
-use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +19,8 @@ const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(60);
 const HEARTBEAT_RETRY: Duration = Duration::from_secs(10);
 
 /// Makes single deliveries, without a queue. A clone shares the TLS settings.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Courier")]
 pub struct Courier {
     clock: Arc<dyn Clock>,
     client: HttpClient,
@@ -121,11 +121,5 @@ impl Courier {
 
     pub(crate) fn now(&self) -> Moment {
         self.clock.now()
-    }
-}
-
-impl fmt::Debug for Courier {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Courier")
     }
 }

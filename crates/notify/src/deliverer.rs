@@ -73,6 +73,8 @@ pub struct Deliverer {
 }
 
 /// One target with its queue.
+#[derive(derive_more::Debug)]
+#[debug("Lane({})", target.name)]
 struct Lane {
     target: NotificationTarget,
     queue: Mutex<Queue>,
@@ -205,12 +207,6 @@ impl Lane {
         tracing::error!(name, id, text = notification.text, "a notification was dropped: {reason}");
         self.observer.dropped(name, notification, reason);
         self.progressed.notify_one();
-    }
-}
-
-impl fmt::Debug for Lane {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Lane({})", self.target.name)
     }
 }
 

@@ -1,7 +1,5 @@
 //! Secrets that no text shows.
 
-use std::fmt;
-
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
@@ -10,7 +8,8 @@ use sha2::Sha256;
 const KEY_LENGTH: std::ops::RangeInclusive<usize> = 24..=64;
 
 /// A text that is sent to a target, and never shown.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("SecretText(…)")]
 pub struct SecretText(pub(crate) String);
 
 impl SecretText {
@@ -21,14 +20,9 @@ impl SecretText {
     }
 }
 
-impl fmt::Debug for SecretText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SecretText(…)")
-    }
-}
-
 /// A key that signs webhooks: the symmetric scheme `v1` of Standard Webhooks.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SigningSecret(…)")]
 pub struct SigningSecret(Hmac<Sha256>);
 
 /// The text is not a signing secret.
@@ -56,12 +50,6 @@ impl SigningSecret {
         mac.update(format!("{id}.{timestamp}.").as_bytes());
         mac.update(body);
         format!("v1,{}", BASE64_STANDARD.encode(mac.finalize().into_bytes()))
-    }
-}
-
-impl fmt::Debug for SigningSecret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SigningSecret(…)")
     }
 }
 

@@ -5,9 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 
 /// The address of a host: an IP address, or a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::From)]
 pub enum HostAddress {
     /// An IP address.
+    #[from]
     Ip(IpAddr),
     /// A host name, in lower case. A [`Resolver`](crate::Resolver) finds its IP addresses.
     Name(String),
@@ -32,12 +33,6 @@ impl HostAddress {
     #[must_use]
     pub fn is_loopback(&self) -> bool {
         self.ip().is_some_and(|ip| ip.is_loopback())
-    }
-}
-
-impl From<IpAddr> for HostAddress {
-    fn from(ip: IpAddr) -> Self {
-        Self::Ip(ip)
     }
 }
 

@@ -1,6 +1,5 @@
 //! Threads for the connections of clients and of other nodes, separate from the threads that renew leases.
 
-use std::fmt;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -27,7 +26,8 @@ const MAX_HUNG: usize = 2;
 /// Each thread has its own runtime. A session stays on its thread, so waking the session involves no other
 /// thread. The runtimes of the agent's own tasks never wait for the sessions. A panic on these threads, or in
 /// a blocking call that they have started, ends one session, not the process.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("RelayThreads({})", threads.len())]
 pub struct RelayThreads {
     threads: Arc<[RelayThread]>,
     /// The threads end when the last clone is dropped. Sessions that still run are dropped.
@@ -58,12 +58,6 @@ pub enum LostWork {
     /// The thread has run no other task for a long time, and was replaced.
     #[error("its thread hangs")]
     ThreadHangs,
-}
-
-impl fmt::Debug for RelayThreads {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "RelayThreads({})", self.threads.len())
-    }
 }
 
 impl RelayThreads {

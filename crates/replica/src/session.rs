@@ -1,6 +1,5 @@
 //! A session that the endpoint of a node forwards to the replica.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,6 +9,8 @@ use trine_platform::BoxStream;
 
 /// A connection to the replica's database, from [`open_session`](crate::ReplicaHandle::open_session). It
 /// counts as a session until it is dropped.
+#[derive(derive_more::Debug)]
+#[debug("ReplicaSession(…)")]
 pub struct ReplicaSession {
     backend: BoxStream,
     relay: ForwardedSession,
@@ -40,11 +41,5 @@ impl ReplicaSession {
     pub async fn relay(self, stream: impl Into<Conn>) {
         let Self { backend, relay, _counted } = self;
         relay.relay(stream, backend).await;
-    }
-}
-
-impl fmt::Debug for ReplicaSession {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplicaSession").finish_non_exhaustive()
     }
 }

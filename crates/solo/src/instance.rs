@@ -1,8 +1,8 @@
 //! The steps of an instance: open the store, get the claim, get the data, run the agent, release the claim.
 
+use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fmt, fs};
 
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -29,6 +29,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 type WriteNodeFiles = Box<dyn Fn(&SoloSecrets) -> Result<(), String>>;
 
 /// One instance of a group of one.
+#[derive(derive_more::Debug)]
+#[debug("SoloInstance({folder:?})")]
 pub struct SoloInstance {
     /// The configuration of a cluster of one node, with a store. Its folder is [`SoloFolder::node_dir`].
     pub config: Config,
@@ -69,12 +71,6 @@ pub enum SoloEnding {
     Stopped,
     /// It was replaced, or its disk is outdated. It should begin again, in a new process.
     Restart,
-}
-
-impl fmt::Debug for SoloInstance {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SoloInstance").field("folder", &self.folder).finish_non_exhaustive()
-    }
 }
 
 impl SoloInstance {

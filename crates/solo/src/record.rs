@@ -1,6 +1,5 @@
 //! What a group of one writes into the store, beside its backups.
 
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -37,7 +36,8 @@ pub(crate) struct ServedLog {
 }
 
 /// What clients and operators must find unchanged after a takeover.
-#[derive(Clone, Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize, derive_more::Debug)]
+#[debug("SoloSecrets(…)")] // Shows no secret.
 pub struct SoloSecrets {
     /// The passwords, and the token of the API.
     pub secrets: Secrets,
@@ -45,11 +45,4 @@ pub struct SoloSecrets {
     pub ca_cert: String,
     /// The key of the CA, in PEM.
     pub ca_key: String,
-}
-
-/// Shows no secret.
-impl fmt::Debug for SoloSecrets {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SoloSecrets(…)")
-    }
 }

@@ -1,6 +1,5 @@
 //! The keys of a store, and the encryption of objects.
 
-use std::fmt;
 use std::str::FromStr;
 
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
@@ -31,7 +30,8 @@ const KEY_FILE_HEADER: &str = "\
 const BOUND_TO: &str = "# bound to the folder: ";
 
 /// The keys of a store, oldest first. There is at least one.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Keyring({})", self.current_id())] // Shows no secret.
 pub struct Keyring {
     older: Vec<Key>,
     current: Key,
@@ -196,13 +196,6 @@ impl FromStr for Keyring {
         let current = older.pop().ok_or(InvalidKeyFile::Empty)?;
         let binding = text.lines().find_map(|line| line.trim().strip_prefix(BOUND_TO)).map(str::to_owned);
         Ok(Self { older, current, binding })
-    }
-}
-
-/// Shows no secret.
-impl fmt::Debug for Keyring {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Keyring({})", self.current_id())
     }
 }
 

@@ -1,7 +1,6 @@
 //! The chain of claims with which the sites of one series take turns, and a restore replaces a cluster.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -13,7 +12,8 @@ pub(crate) const SITES: &str = "sites";
 pub(crate) const VISITS: &str = "sites/visits";
 
 /// What a site needs to use the data of the one that leads.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("SiteAccess(…)")] // Shows no secret.
 pub struct SiteAccess {
     /// The identity of the data.
     pub identity: u64,
@@ -45,13 +45,6 @@ impl SiteAccess {
             weekly: own.weekly.max(weekly.into()),
             monthly: own.monthly.max(monthly.into()),
         }
-    }
-}
-
-/// Shows no secret.
-impl fmt::Debug for SiteAccess {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SiteAccess(…)")
     }
 }
 

@@ -1,7 +1,5 @@
 //! The cluster's own certificate authority.
 
-use std::fmt;
-
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
@@ -24,6 +22,8 @@ use crate::certificate::{CertificateError, CertificateInfo, cluster_uri, databas
 /// replication only. Both use ECDSA P-256, are for servers and for clients, and have the node's name as
 /// common name. Both have their time of issue, for [`Revocations`](crate::Revocations). In the certificate of
 /// a database it follows the name after an `@`, because PostgreSQL looks only there.
+#[derive(derive_more::Debug)]
+#[debug("Authority({cluster_id:?})")] // Leaves out the key.
 pub struct Authority {
     cluster_id: String,
     cert_pem: String,
@@ -221,12 +221,5 @@ impl Authority {
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         Ok(params)
-    }
-}
-
-impl fmt::Debug for Authority {
-    /// Leaves out the key.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Authority").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
     }
 }

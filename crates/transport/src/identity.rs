@@ -20,6 +20,8 @@ use crate::shown_certificate::ShownCertificate;
 use crate::{ALPN_GREETING, ALPN_RPC, ALPN_STREAM};
 
 /// The identity that this node presents to other nodes, and the authority that it trusts.
+#[derive(derive_more::Debug)]
+#[debug("Identity({name:?}, {cluster_id:?})")] // Leaves out the key.
 pub struct Identity {
     name: NodeName,
     addresses: Vec<HostAddress>,
@@ -344,16 +346,6 @@ impl Identity {
             shown,
             successor: RwLock::default(),
         })
-    }
-}
-
-impl fmt::Debug for Identity {
-    /// Leaves out the key.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Identity")
-            .field("name", &self.name)
-            .field("cluster_id", &self.cluster_id)
-            .finish_non_exhaustive()
     }
 }
 

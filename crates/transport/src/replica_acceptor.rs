@@ -5,7 +5,6 @@
 //! value and closes its direction. [`CLIENT`] is a session whose [`ClientOrigin`] follows, as JSON after its
 //! length.
 
-use std::fmt;
 use std::io;
 use std::sync::Arc;
 
@@ -37,7 +36,8 @@ const REFUSED: u8 = b'-';
 ///
 /// The acceptor has a certificate of its own, whose key exists only in memory. The cluster's authority has
 /// not signed this certificate, so no peer port accepts it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("ReplicaAcceptor({cluster_id:?})")] // Leaves out the key.
 pub struct ReplicaAcceptor {
     tls: Arc<RwLock<TlsAcceptor>>,
     shown: Arc<ShownCertificate>,
@@ -176,12 +176,5 @@ impl RequestedSession {
     pub async fn refuse(mut self) {
         let _ = self.0.write_u8(REFUSED).await;
         let _ = self.0.shutdown().await;
-    }
-}
-
-impl fmt::Debug for ReplicaAcceptor {
-    /// Leaves out the key.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("ReplicaAcceptor").field("cluster_id", &self.cluster_id).finish_non_exhaustive()
     }
 }

@@ -111,17 +111,12 @@ pub(crate) struct TrackedRegion {
 }
 
 /// The primary's current comparisons, by the end of their entries in the log.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Comparisons({differing:?})")]
 pub(crate) struct Comparisons {
     pending: BTreeMap<u64, PendingComparison>,
     /// Comparisons that every copy has answered, and that found a difference.
     pub(crate) differing: BTreeMap<u64, TrackedRegion>,
-}
-
-impl std::fmt::Debug for Comparisons {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Comparisons").field("differing", &self.differing).finish_non_exhaustive()
-    }
 }
 
 impl Comparisons {

@@ -143,6 +143,8 @@ pub(crate) struct PrimaryState {
     pub(crate) comparisons: Comparisons,
 }
 
+#[derive(derive_more::Debug)]
+#[debug("State({progress:?})")]
 pub(crate) struct State {
     pub(crate) progress: LogProgress,
     pub(crate) lineage: Lineage,
@@ -176,12 +178,6 @@ pub(crate) struct State {
     pub(crate) corrupt: bool,
     /// The volume was closed because of an error.
     pub(crate) failed: bool,
-}
-
-impl std::fmt::Debug for State {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("State").field("progress", &self.progress).finish_non_exhaustive()
-    }
 }
 
 impl State {

@@ -22,7 +22,8 @@ const PAUSE_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The kernel limits the number of these writes.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("WaitingWrites(…)")]
 pub(crate) struct WaitingWrites(Mutex<Queue>);
 
 #[derive(Default)]
@@ -38,12 +39,6 @@ struct WaitingWrite {
     place: (Ino, u64, FileTime),
     data: Vec<u8>,
     done: SyncCallback,
-}
-
-impl std::fmt::Debug for WaitingWrites {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("WaitingWrites").finish_non_exhaustive()
-    }
 }
 
 impl Volume {

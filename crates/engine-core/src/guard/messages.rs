@@ -46,7 +46,8 @@ pub struct DatabaseExit {
 
 /// What a guard has to run. The guard reads this from stdin, as JSON. It is not
 /// among the arguments, which every user can read, because the environment may contain a password.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("LaunchSpec({program:?}, {args:?}, {data:?})")] // Keeps the environment out of logs.
 pub struct LaunchSpec {
     /// The socket on which the guard listens for the agent.
     pub socket: PathBuf,
@@ -76,16 +77,5 @@ impl LaunchSpec {
     /// The working directory of the database.
     pub fn workdir(&self) -> &Path {
         self.workdir.as_ref().unwrap_or(&self.data)
-    }
-}
-
-/// Keeps the environment out of logs.
-impl std::fmt::Debug for LaunchSpec {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let mut s = f.debug_struct("Order");
-        s.field("program", &self.program)
-            .field("args", &self.args)
-            .field("data", &self.data)
-            .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,6 @@
 //! A frame that is being filled or compressed.
 
-use std::{fmt, io};
+use std::io;
 
 use zstd::bulk::Compressor;
 
@@ -9,6 +9,8 @@ pub(super) const FRAME_BYTES: usize = 1 << 20;
 
 /// The memory for one frame after the other. New buffers for each frame would cost a page fault for each of
 /// their pages.
+#[derive(derive_more::Debug)]
+#[debug("Frame({} bytes)", content.len())] // Shows no content.
 pub(super) struct Frame {
     /// The blocks.
     pub(super) content: Vec<u8>,
@@ -43,12 +45,5 @@ impl Frame {
         compressor.compress_to_buffer(&self.content, &mut self.compressed)?;
         self.content.clear();
         Ok(())
-    }
-}
-
-/// Shows no content.
-impl fmt::Debug for Frame {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Frame({} bytes)", self.content.len())
     }
 }

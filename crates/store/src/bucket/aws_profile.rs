@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fmt, fs};
+use std::{env, fs};
 
 use async_trait::async_trait;
 use jiff::Timestamp;
@@ -136,6 +136,8 @@ fn section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
 }
 
 /// Provides the credentials of a profile.
+#[derive(derive_more::Debug)]
+#[debug("ProfileCredentials({})", name)]
 pub(super) struct ProfileCredentials {
     name: String,
     /// When the credentials are fetched again, as the time since the Unix epoch, and the last ones.
@@ -159,11 +161,5 @@ impl CredentialProvider for ProfileCredentials {
         })?;
         let due = end.saturating_sub(RENEW_BEFORE).max(BootClock.wall() + MIN_USE);
         Ok(last.insert((due, Arc::new(fresh))).1.clone())
-    }
-}
-
-impl fmt::Debug for ProfileCredentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "ProfileCredentials({})", self.name)
     }
 }

@@ -1,6 +1,5 @@
 //! Renews credentials in the background, so that no request waits for the service that issues them.
 
-use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +17,8 @@ const MAX_AGE: Duration = Duration::from_secs(210);
 type Provider<T> = Arc<dyn CredentialProvider<Credential = T>>;
 
 /// Answers with the last credentials of a provider while they are valid, even if the provider fails.
+#[derive(derive_more::Debug)]
+#[debug("KeptCredentials")]
 pub(super) struct KeptCredentials<T> {
     /// Locked while it is asked.
     provider: Arc<Mutex<Provider<T>>>,
@@ -50,12 +51,6 @@ impl<T: Send + Sync + 'static> CredentialProvider for KeptCredentials<T> {
             tokio::spawn(ask(provider));
         }
         Ok(kept)
-    }
-}
-
-impl<T> fmt::Debug for KeptCredentials<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("KeptCredentials")
     }
 }
 

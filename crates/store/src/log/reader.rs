@@ -1,6 +1,5 @@
 //! Reads a range of the log from the store.
 
-use std::fmt;
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -12,6 +11,8 @@ use crate::object_cache::ObjectCache;
 use crate::{Store, StoreError};
 
 /// Returns the bytes or the transactions of a range of the log, in their order and without a gap.
+#[derive(derive_more::Debug)]
+#[debug("LogReader({from:?}, {to:?})")]
 pub struct LogReader {
     /// The history of the log up to `to`.
     pub history: LogHistory,
@@ -76,11 +77,5 @@ impl LogReader {
     /// A piece or a part is damaged or missing, or the storage fails.
     pub async fn next_transactions(&mut self) -> Result<Option<TransactionBatch>, StoreError> {
         self.batches.try_next().await
-    }
-}
-
-impl fmt::Debug for LogReader {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LogReader").field("from", &self.from).field("to", &self.to).finish_non_exhaustive()
     }
 }

@@ -2,7 +2,6 @@
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
-use std::fmt;
 use std::sync::Arc;
 
 use rustix::io::Errno;
@@ -139,7 +138,8 @@ impl InodeKind {
 }
 
 /// Immutable bytes that are cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("\"{}\"", self.escape_ascii())]
 pub struct SharedBytes(Arc<[u8]>);
 
 impl From<&[u8]> for SharedBytes {
@@ -159,12 +159,6 @@ impl std::ops::Deref for SharedBytes {
 impl Borrow<[u8]> for SharedBytes {
     fn borrow(&self) -> &[u8] {
         &self.0
-    }
-}
-
-impl fmt::Debug for SharedBytes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{}\"", self.escape_ascii())
     }
 }
 

@@ -18,7 +18,7 @@ mod stored_code;
 mod wire;
 
 use std::collections::BTreeSet;
-use std::{fmt, io};
+use std::io;
 
 use self::exchange::{Exchange, Inbox};
 use self::login::{Credential, HeardLogin};
@@ -55,6 +55,8 @@ impl LoginPlan {
 }
 
 /// All that an endpoint knows of a session that may have to move.
+#[derive(derive_more::Debug)]
+#[debug("FollowedSession(…)")] // Shows no field, because they hold secrets.
 pub(super) struct FollowedSession {
     pub(super) recorder: Recorder,
     captured: Option<(Snapshot, Credential)>,
@@ -65,13 +67,6 @@ pub(super) struct FollowedSession {
     last_value: Option<i64>,
     /// The client's next message has been intercepted already.
     pub(super) is_replaced: bool,
-}
-
-impl fmt::Debug for FollowedSession {
-    /// Shows no field, because they hold secrets.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FollowedSession").finish_non_exhaustive()
-    }
 }
 
 impl FollowedSession {
