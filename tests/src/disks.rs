@@ -219,10 +219,5 @@ pub fn unmount_stale(below: &Path) {
 
 /// All mount points, the oldest first.
 fn mount_points() -> Vec<PathBuf> {
-    let mounts = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    mounts
-        .lines()
-        .filter_map(|l| l.split(' ').nth(1))
-        .map(|p| PathBuf::from(p.replace("\\040", " ")))
-        .collect()
+    trine_platform::mount_table().into_iter().map(|mount| mount.at).collect()
 }

@@ -84,11 +84,10 @@ impl VolumeScenario {
     /// Whether the node's volume is mounted. A mount whose agent is gone counts, too.
     ///
     /// # Errors
-    /// The table of mounts can't be read.
+    /// The node's folder is missing.
     pub fn is_mounted(&self, node: &str) -> Result<bool> {
         let at = fs::canonicalize(&self.cluster.node(node).dir)?.join("data");
-        let table = fs::read_to_string("/proc/self/mountinfo")?;
-        Ok(table.lines().any(|line| line.split(' ').nth(4) == at.to_str()))
+        Ok(trine_platform::mount_table().iter().any(|mount| mount.at == at))
     }
 
     /// Returns the number of bytes that the node received for each new copy of the volume since the scenario

@@ -418,13 +418,13 @@ fn slow_disk(disk: &MountedDisk, stop: &AtomicBool, has_effect: &mut bool) {
 /// open files. Returns whether the mount has stopped working.
 fn break_mount(cluster: &Cluster, node: &str) -> Result<bool> {
     let at = cluster.node(node).data();
-    let mounted = |table: String| table.lines().any(|l| l.split(' ').nth(4) == at.to_str());
-    if !mounted(fs::read_to_string("/proc/self/mountinfo")?) {
+    let is_mounted = || trine_platform::mount_table().iter().any(|mount| mount.at == at);
+    if !is_mounted() {
         bail!("{node} has nothing mounted");
     }
     // `umount` reports that the mount is busy.
     let _ = Command::new("umount").args(["-i", "-f"]).arg(&at).stdin(Stdio::null()).output()?;
-    Ok(fs::read_dir(&at).is_err() || !mounted(fs::read_to_string("/proc/self/mountinfo")?))
+    Ok(fs::read_dir(&at).is_err() || !is_mounted())
 }
 
 /// Takes all free space of a node's disk, first in large pieces and then in small pieces.

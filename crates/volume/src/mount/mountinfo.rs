@@ -1,34 +1,21 @@
-//! The system's table of mounts.
+//! Finds and ends mounts through the system's table of them.
 
-use std::ffi::OsString;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
 use rustix::io::Errno;
+use trine_platform::{MountEntry, mount_table};
 
 use super::{MountError, device};
-
-/// A mount, as listed in `/proc/self/mountinfo`.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub(super) struct MountEntry {
-    /// The minor number of the device. For a FUSE mount, this is also the number of its connection in the
-    /// kernel.
-    pub(super) minor: u32,
-    pub(super) at: PathBuf,
-    /// The file system's type.
-    pub(super) kind: String,
-}
 
 /// Returns the topmost mount at a path, which must not contain symbolic links. `None` if nothing is mounted
 /// there.
 pub(super) fn topmost_mount(at: &Path) -> Option<MountEntry> {
-    let table = fs::read("/proc/self/mountinfo").ok()?;
-    table.split(|b| *b == b'\n').filter_map(parse_entry).rfind(|entry| entry.at == at)
+    mount_table().into_iter().rfind(|entry| entry.at == at)
 }
 
 /// Ends a volume that another process serves: calls that hang in the mount fail. This is needed if that
@@ -91,50 +78,9 @@ fn is_dead(at: &Path) -> bool {
         && matches!(wait.recv_timeout(Duration::from_secs(2)), Ok(Some(Errno::NOTCONN | Errno::CONNABORTED)))
 }
 
-/// Parses a line of the table: `36 35 98:0 /root /mount/point options optional… - type source options`
-fn parse_entry(line: &[u8]) -> Option<MountEntry> {
-    let mut fields = line.split(|b| *b == b' ');
-    let device = std::str::from_utf8(fields.nth(2)?).ok()?;
-    let minor = device.split_once(':')?.1.parse().ok()?;
-    let at = PathBuf::from(OsString::from_vec(unescaped(fields.nth(1)?)));
-    let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
-    Some(MountEntry { minor, at, kind: String::from_utf8_lossy(kind).into_owned() })
-}
-
-/// Decodes a path. Spaces, tabs, newlines and backslashes are written as three octal digits.
-fn unescaped(mut field: &[u8]) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(field.len());
-    loop {
-        field = match field {
-            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', rest @ ..] => {
-                bytes.push((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'));
-                rest
-            }
-            [byte, rest @ ..] => {
-                bytes.push(*byte);
-                rest
-            }
-            [] => return bytes,
-        };
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn rows_are_read() {
-        let line =
-            br"61 26 0:52 / /data/a\040b\134c rw,nosuid,noatime shared:4 - fuse.trine trine rw,user_id=0";
-        let expected = MountEntry { minor: 52, at: PathBuf::from(r"/data/a b\c"), kind: "fuse.trine".into() };
-        assert_eq!(parse_entry(line), Some(expected));
-        let plain = parse_entry(b"26 1 8:1 / / rw - ext4 /dev/sda rw").unwrap();
-        assert_eq!((plain.minor, plain.kind.as_str()), (1, "ext4"));
-        for nonsense in [&b""[..], b"1 2 3", b"1 2 3:x / / -", b"1 2 3:4 / /a rw"] {
-            assert_eq!(parse_entry(nonsense), None);
-        }
-    }
 
     #[test]
     fn what_is_mounted_is_found() {
