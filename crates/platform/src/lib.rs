@@ -67,5 +67,5 @@ pub use program::{ConfiguredProgram, Pipe, ProgramError, RunningProgram, run_pro
 pub use rate_limited_log::RateLimitedLog;
 pub use relay_threads::{LostWork, RelaySlot, RelayThreads};
 pub use resolver::Resolver;
-pub use text_file::{decode_file, pem_certificates, pem_key};
+pub use text_file::{decode_file, ini_sections, pem_certificates, pem_key};
 pub use tls::tls_provider;

@@ -92,12 +92,9 @@ fn home_file(name: &str) -> PathBuf {
 
 /// The settings in one section of a client's file.
 fn section(file: &Path, name: &str) -> Vec<(String, String)> {
-    let text = std::fs::read_to_string(file).unwrap_or_default();
-    let lines = text.lines().map(str::trim).skip_while(|line| *line != format!("[{name}]")).skip(1);
-    let pairs = lines.take_while(|line| !line.starts_with('[')).filter_map(|line| line.split_once('='));
-    pairs
-        .map(|(key, value)| (key.trim().to_owned(), value.trim().trim_matches(['"', '\'']).to_owned()))
-        .collect()
+    let found = trine_platform::ini_sections(file).into_iter().find(|(title, _)| title == name);
+    let settings = found.into_iter().flat_map(|(_, settings)| settings);
+    settings.map(|(key, value)| (key, value.trim_matches(['"', '\'']).to_owned())).collect()
 }
 
 async fn in_time<T>(login: impl Future<Output = MoveResult<T>>) -> MoveResult<T> {

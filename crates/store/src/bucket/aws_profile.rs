@@ -1,11 +1,10 @@
 //! A profile in the files of Amazon's tools: `~/.aws/config` and `~/.aws/credentials`.
 
 use std::collections::BTreeMap;
+use std::env;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
-use std::{env, fs};
 
 use async_trait::async_trait;
 use jiff::Timestamp;
@@ -15,7 +14,7 @@ use serde_json::Value;
 use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::timeout;
-use trine_platform::{Blocking, BootClock, Clock};
+use trine_platform::{Blocking, BootClock, Clock, ini_sections, run_program};
 
 /// How long credentials are used at least before they are fetched again. Tools rotate the keys in a file.
 const MIN_USE: Duration = Duration::from_secs(15);
@@ -52,11 +51,18 @@ impl Profile {
         let path = |own, usual| variable(own).map_or_else(|| home.join(usual), PathBuf::from);
         let config = path("AWS_CONFIG_FILE", ".aws/config");
         let keys = path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials");
-        let text = [&config, &keys].map(|path| fs::read_to_string(path).unwrap_or_default()).join("\n");
-        let settings = section(&text, name).ok_or_else(|| {
+        let mut sections = [ini_sections(&config), ini_sections(&keys)].concat();
+        sections
+            .retain(|(title, _)| title.trim_start_matches("profile ").trim_matches([' ', '"', '\'']) == name);
+        if sections.is_empty() {
             let (config, keys) = (config.display(), keys.display());
-            format!("can't read the profile {name} from {config} or {keys}: check AWS_PROFILE and the files")
-        })?;
+            return Err(format!(
+                "can't read the profile {name} from {config} or {keys}: check AWS_PROFILE and the files"
+            ));
+        }
+        // Later settings win.
+        let given = sections.into_iter().flat_map(|(_, all)| all).filter(|(_, value)| !value.is_empty());
+        let settings = given.map(|(key, value)| (key.to_lowercase(), value)).collect();
         Ok(Self { name: name.to_owned(), settings })
     }
 
@@ -86,11 +92,11 @@ impl Profile {
 
     /// Returns the credentials, and their end as the time since the Unix epoch.
     async fn fetch(&self) -> Result<(AwsCredential, Duration), String> {
-        let Some((mut command, title)) = self.program() else {
+        let Some((command, title)) = self.program() else {
             let keys = ["aws_access_key_id", "aws_secret_access_key", "aws_session_token"];
             return Ok((credential(keys, |key| self.get(key))?, Duration::ZERO));
         };
-        let output = timeout(PROGRAM_TIMEOUT, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
+        let output = timeout(PROGRAM_TIMEOUT, run_program(command, &[])).await;
         let output = output.unwrap_or_else(|late| Err(late.into()));
         let output = output.map_err(|error| format!("can't run {title}: {error}"))?;
         if !output.status.success() {
@@ -117,22 +123,6 @@ fn credential(
     let find = |key| find(key).filter(|value| !value.is_empty() && !value.contains(char::is_control));
     let need = |key| find(key).ok_or_else(|| format!("{key} is missing"));
     Ok(AwsCredential { key_id: need(id)?, secret_key: need(secret)?, token: find(token) })
-}
-
-/// The settings below `[NAME]` and `[profile NAME]`. Later ones win. `None`: there is no such section.
-fn section(text: &str, name: &str) -> Option<BTreeMap<String, String>> {
-    let (mut found, mut is_inside) = (None::<BTreeMap<_, _>>, false);
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
-        if let Some((title, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-            is_inside = title.trim().trim_start_matches("profile ").trim_matches([' ', '"', '\'']) == name;
-        }
-        if is_inside {
-            let setting = line.split_once('=').filter(|(_, value)| !value.is_empty());
-            let setting = setting.map(|(key, value)| (key.trim().to_lowercase(), value.trim().to_owned()));
-            found.get_or_insert_default().extend(setting);
-        }
-    }
-    found
 }
 
 /// Provides the credentials of a profile.
