@@ -5,11 +5,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
-use trine_platform::{pem_certificates, tls_provider};
+use rustls::pki_types::CertificateDer;
+use rustls::{CertificateError, ClientConfig, Error, RootCertStore};
+use trine_platform::{pem_certificates, server_verifier, tls_provider};
 
 /// A bundle of all public CAs has less than a tenth of this.
 const MAX_FILE_MIB: u64 = 16;
@@ -41,8 +41,8 @@ pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> io::Result<Client
     let builder = ClientConfig::builder_with_provider(tls_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?;
-    let builder = match Verifier::new(certificates) {
-        Some(verifier) => builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)),
+    let builder = match verifier(certificates) {
+        Some(verifier) => builder.dangerous().with_custom_certificate_verifier(verifier),
         None => builder.with_root_certificates(RootCertStore::empty()),
     };
     Ok(builder.with_no_client_auth())
@@ -50,66 +50,25 @@ pub fn trusting(certificates: Vec<CertificateDer<'static>>) -> io::Result<Client
 
 /// `openssl req -x509` marks a self-signed certificate as a CA, and rustls lets no server show such a one.
 /// This verifier does, if exactly this certificate is trusted.
-#[derive(Debug)]
-struct Verifier {
-    usual: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-}
-
-impl Verifier {
-    /// `None`: none of the certificates can be used.
-    fn new(trusted: Vec<CertificateDer<'static>>) -> Option<Self> {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider());
-        Some(Self { usual: usual.build().ok()?, trusted })
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        own: &CertificateDer<'_>,
-        chain: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        match self.usual.verify_server_cert(own, chain, name, ocsp, now) {
+/// `None`: none of the certificates can be used.
+fn verifier(trusted: Vec<CertificateDer<'static>>) -> Option<Arc<dyn ServerCertVerifier>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted.iter().cloned());
+    let usual = WebPkiServerVerifier::builder_with_provider(roots.into(), tls_provider()).build().ok()?;
+    Some(server_verifier(true, move |own, chain, name, now| {
+        match usual.verify_server_cert(own, chain, name, &[], now) {
             // rustls checks the dates before this mark, and the name after it.
             Err(Error::InvalidCertificate(CertificateError::Other(why)))
                 if why.to_string() == "CaUsedAsEndEntity" =>
             {
-                if !self.trusted.contains(own) {
+                if !trusted.contains(own) {
                     return Err(CertificateError::UnknownIssuer.into());
                 }
-                verify_server_name(&own.try_into()?, name).map(|()| ServerCertVerified::assertion())
+                verify_server_name(&own.try_into()?, name)
             }
-            verdict => verdict,
+            verdict => verdict.map(drop),
         }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls12_signature(message, own, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        own: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.usual.verify_tls13_signature(message, own, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.usual.supported_verify_schemes()
-    }
+    }))
 }
 
 #[cfg(test)]
@@ -117,6 +76,7 @@ mod tests {
     use std::time::Duration;
 
     use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair, date_time_ymd};
+    use rustls::pki_types::UnixTime;
 
     use super::*;
 
@@ -132,7 +92,7 @@ mod tests {
         params.not_after = date_time_ymd(2030, 1, 1);
         let make = || params.self_signed(&KeyPair::generate().unwrap()).unwrap().der().clone();
         let (own, other) = (make(), make());
-        let verifier = Verifier::new(vec![own.clone()]).unwrap();
+        let verifier = verifier(vec![own.clone()]).unwrap();
         let accepts = |shown, name: &str, year: u64| {
             let now = UnixTime::since_unix_epoch(Duration::from_secs((year - 1970) * 365 * 86_400));
             verifier.verify_server_cert(shown, &[], &name.try_into().unwrap(), &[], now).is_ok()

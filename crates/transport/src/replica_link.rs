@@ -4,15 +4,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use rustls::client::danger::ServerCertVerifier;
 use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsConnector;
-use trine_platform::{BoxStream, Network, expect_keepalive, tls_provider};
+use trine_platform::{BoxStream, Network, expect_keepalive, server_verifier};
 use trine_protocol::ClientOrigin;
 
 use crate::replica_acceptor::{ACCEPTED, CLIENT, KILL, PROBE, SERVER_NAME, SESSION};
@@ -40,9 +39,8 @@ impl ReplicaLink {
     ) -> Result<Self, CertificateError> {
         let certificate =
             CertificateDer::from_pem_slice(certificate_pem.as_bytes()).map_err(CertificateError::NotPem)?;
-        let algorithms = tls_provider().signature_verification_algorithms;
         let mut tls = (*identity.stream).clone();
-        tls.dangerous().set_certificate_verifier(Arc::new(PinnedCertificate { certificate, algorithms }));
+        tls.dangerous().set_certificate_verifier(pinned(certificate));
         tls.alpn_protocols = vec![ALPN_REPLICA.to_vec()];
         // A resumed handshake checks no certificate, so no two links share their tickets.
         tls.resumption = Resumption::in_memory_sessions(64);
@@ -101,54 +99,15 @@ impl ReplicaLink {
 }
 
 /// Accepts one certificate, from a server that has its key.
-#[derive(Debug)]
-struct PinnedCertificate {
-    certificate: CertificateDer<'static>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for PinnedCertificate {
-    fn verify_server_cert(
-        &self,
-        presented: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _name: &ServerName<'_>,
-        _ocsp: &[u8],
-        _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        if presented.as_ref() == self.certificate.as_ref() {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(rustls::CertificateError::UnknownIssuer.into())
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
+fn pinned(certificate: CertificateDer<'static>) -> Arc<dyn ServerCertVerifier> {
+    server_verifier(true, move |own, _, _, _| {
+        if *own == certificate { Ok(()) } else { Err(rustls::CertificateError::UnknownIssuer.into()) }
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use trine_platform::TcpNetwork;
+    use trine_platform::{TcpNetwork, tls_provider};
 
     use super::*;
     use crate::{Authority, ReplicaAcceptor};
@@ -191,14 +150,11 @@ mod tests {
 
         let (cert, key) = authority.issue_for_database(&"n1".parse().unwrap()).unwrap();
         let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();
-        let provider = tls_provider();
-        let pinned =
-            PinnedCertificate { certificate, algorithms: provider.signature_verification_algorithms };
-        let tls = ClientConfig::builder_with_provider(provider)
+        let tls = ClientConfig::builder_with_provider(tls_provider())
             .with_safe_default_protocol_versions()
             .unwrap()
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(pinned))
+            .with_custom_certificate_verifier(pinned(certificate))
             .with_client_auth_cert(
                 vec![CertificateDer::from_pem_slice(cert.as_bytes()).unwrap()],
                 PemObject::from_pem_slice(key.as_bytes()).unwrap(),
