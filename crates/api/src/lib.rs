@@ -81,7 +81,7 @@ pub use json::upgrade::{
     NodeVersions, ProgramVersions, UPGRADE_STEPS, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
     UpgradeStage, UpgradeStatus,
 };
-pub use json::uris::{ClientAccess, TlsScheme, Uris};
+pub use json::uris::{ClientAccess, TlsScheme, Uris, percent_encode};
 pub use request_monitor::{RequestMonitor, RequestProgress};
 pub use server::{ApiServer, tls_unless_loopback};
 pub use server_config::ServerConfig;

@@ -6,10 +6,8 @@
 use std::error::Error;
 use std::future::pending;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -20,11 +18,12 @@ use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::io::InspectReader;
 use tracing::debug;
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::NodeName;
@@ -74,7 +73,12 @@ impl PeerConnection {
         clock: Arc<dyn Clock>,
     ) -> Result<Self, ConnectError> {
         let received = Arc::new(Reads::new());
-        let stream = CountingStream { inner: stream, received: received.clone() };
+        let reads = received.clone();
+        let stream = InspectReader::new(stream, move |bytes: &[u8]| {
+            if !bytes.is_empty() {
+                reads.record();
+            }
+        });
         let tls = handshake(stream, identity.rpc.clone(), identity, node).await?;
         if tls.get_ref().1.alpn_protocol() != Some(identity.rpc_protocol()) {
             return Err(ConnectError::protocol(&[identity.rpc_protocol()]));
@@ -273,52 +277,5 @@ impl Reads {
 
     fn last(&self) -> Instant {
         self.opened + Duration::from_micros(self.last.load(Ordering::Relaxed))
-    }
-}
-
-/// A stream that counts the reads that return bytes.
-struct CountingStream {
-    inner: BoxStream,
-    received: Arc<Reads>,
-}
-
-impl AsyncRead for CountingStream {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buf: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let before = buf.filled().len();
-        let polled = Pin::new(&mut self.inner).poll_read(cx, buf);
-        if buf.filled().len() > before {
-            self.received.record();
-        }
-        polled
-    }
-}
-
-impl AsyncWrite for CountingStream {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bufs: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write_vectored(cx, bufs)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.inner.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_shutdown(cx)
     }
 }

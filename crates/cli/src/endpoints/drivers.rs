@@ -5,9 +5,9 @@
 use std::net::IpAddr;
 use std::path::Path;
 
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::json;
 use trine_api::Uris;
+use trine_api::percent_encode as encode;
 
 use super::login::{Address, Login, Protocol, Way};
 use crate::args::Driver;
@@ -184,11 +184,6 @@ fn location(login: &Login, password: &str) -> String {
 
 fn list(login: &Login, part: impl Fn(&Address) -> String) -> String {
     login.addresses.iter().map(part).collect::<Vec<_>>().join(",")
-}
-
-fn encode(text: &str) -> String {
-    const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-    utf8_percent_encode(text, RESERVED).to_string()
 }
 
 #[cfg(test)]

@@ -508,16 +508,7 @@ fn tail_blocking(path: &Path, bytes: u64) -> String {
 
 /// Runs `f`, which may block on a disk or on `/proc`, outside the async threads.
 pub async fn blocking<T: Send + 'static>(f: impl FnOnce() -> T + Send + 'static) -> T {
-    // On the heap, for the reason that `BoxFuture` gives.
-    let f: Box<dyn FnOnce() -> T + Send> = Box::new(f);
-    match tokio::task::spawn_blocking(f).await {
-        Ok(value) => value,
-        Err(e) => match e.try_into_panic() {
-            Ok(panic) => std::panic::resume_unwind(panic),
-            // This happens only while the runtime is being shut down: nobody waits any more.
-            Err(_) => std::future::pending().await,
-        },
-    }
+    trine_platform::Blocking::Threads.run(f).await
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! The sessions of a view.
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll};
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::watch;
+use tokio_util::io::InspectReader;
 use trine_description::Instance;
 use trine_platform::BoxStream;
 use trine_protocol::Position;
@@ -27,41 +25,15 @@ impl SessionSource {
 
     pub(super) async fn connect(self) -> io::Result<BoxStream> {
         let stream = self.instance.connect().await?;
-        Ok(Box::new(Session { stream, _in_use: self.in_use }))
+        let in_use = self.in_use;
+        // The closure keeps the receiver for as long as the session lasts.
+        Ok(Box::new(InspectReader::new(stream, move |_| {
+            let _kept = &in_use;
+        })))
     }
 
     /// The database's first process.
     pub(super) fn pid(&self) -> Option<u32> {
         self.instance.pids().map(|(_, database)| database)
-    }
-}
-
-/// A connection to the database of a view.
-struct Session {
-    stream: BoxStream,
-    _in_use: watch::Receiver<()>,
-}
-
-impl AsyncRead for Session {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        into: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(cx, into)
-    }
-}
-
-impl AsyncWrite for Session {
-    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }

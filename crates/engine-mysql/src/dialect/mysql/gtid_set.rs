@@ -190,9 +190,7 @@ fn is_uuid(text: &str) -> bool {
 
 /// Returns a server's UUID as text.
 pub(crate) fn format_uuid(uuid: [u8; 16]) -> String {
-    let hex = format!("{:032x}", u128::from_be_bytes(uuid));
-    let part = |from: usize, to: usize| hex.get(from..to).unwrap_or_default();
-    [part(0, 8), part(8, 12), part(12, 16), part(16, 20), part(20, 32)].join("-")
+    uuid::Uuid::from_bytes(uuid).to_string()
 }
 
 impl std::fmt::Display for GtidSet {
