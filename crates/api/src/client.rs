@@ -20,7 +20,7 @@ use http::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-use trine_platform::{HostPort, Network};
+use trine_platform::Network;
 
 use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
@@ -420,13 +420,6 @@ fn parse_response<T: DeserializeOwned>(
         Ok(refusal) => Err(ClientError::Refused(refusal)),
         Err(_) => Err(odd(format!("HTTP status {status}"))),
     }
-}
-
-/// The URL of a node's API: HTTP on a loopback address, HTTPS elsewhere.
-#[must_use]
-pub fn api_url(at: impl Into<HostPort>) -> String {
-    let at = at.into();
-    format!("{}://{at}", if at.host.is_loopback() { "http" } else { "https" })
 }
 
 /// Shows only the addresses, never the token.

@@ -30,7 +30,7 @@ mod tls;
 mod unread_answers;
 
 pub use access::{Logout, TOKEN_PREFIX, TokenRecord, replica_token};
-pub use client::{Client, ClientError, api_url};
+pub use client::{Client, ClientError};
 pub use control::Control;
 pub use health::{
     HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth, check_health,
@@ -63,8 +63,7 @@ pub use json::rotation::{
 pub use json::settings::{DatabaseSettingsView, SettingsView};
 pub use json::site::{SiteAction, SiteAnswer, SiteRequest, SiteStatus};
 pub use json::specification::{
-    RevisionView, SettingChange, SettingEffect, SettingSource, SettingView, SettingsPlan, SettingsRequest,
-    SpecificationView,
+    RevisionView, SettingChange, SettingSource, SettingView, SettingsPlan, SettingsRequest, SpecificationView,
 };
 pub use json::status::{
     Endpoints, Health, NodeRole, NodeState, NodeStatus, ProgressStatus, RequestState, RequestStatus,
@@ -81,10 +80,11 @@ pub use json::upgrade::{
     NodeVersions, ProgramVersions, UPGRADE_STEPS, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
     UpgradeStage, UpgradeStatus,
 };
-pub use json::uris::{ClientAccess, TlsScheme, Uris, percent_encode};
+pub use json::uris::{ClientAccess, Uris, percent_encode};
 pub use request_monitor::{RequestMonitor, RequestProgress};
 pub use server::{ApiServer, tls_unless_loopback};
 pub use server_config::ServerConfig;
 pub use trine_availability::{
     AvailabilityDay, AvailabilityOutage, AvailabilityReport, AvailabilitySummary, InvalidMonth, Month,
 };
+pub use trine_config::{SettingEffect, api_url};

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use trine_api::TlsScheme;
 use trine_protocol::{Member, NodeName};
 
+use crate::TlsScheme;
 use crate::fields::Fields;
 use crate::file::ConfigDocument;
 use crate::{Config, ConfigError, ConfigSource, MetricsConfig, Ports};

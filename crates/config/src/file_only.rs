@@ -2,8 +2,8 @@
 //! or as the database's user.
 
 use toml::Value;
-use trine_api::SettingEffect;
 
+use crate::SettingEffect;
 use crate::kind::Kind;
 use crate::{EngineKind, PARAMETERS, SettingKey};
 

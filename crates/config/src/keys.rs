@@ -2,8 +2,7 @@
 //!
 //! A new setting needs a row here, and a [`Setting`](crate::Setting) beside the code that reads it.
 
-use trine_api::SettingEffect::{self, AgentRestart, Database, FileOnly, Fixed, Live, NextEpoch, Reload};
-
+use crate::SettingEffect::{self, AgentRestart, Database, FileOnly, Fixed, Live, NextEpoch, Reload};
 use crate::kind::Kind::{
     self, Command, Label, Number, Parameter, Path, Switch, Text, Texts, Url, Word, Words,
 };

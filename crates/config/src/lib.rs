@@ -8,6 +8,7 @@ mod backup_window;
 mod check;
 mod dns;
 mod edit;
+mod effect;
 mod engine;
 mod error;
 mod fields;
@@ -30,6 +31,7 @@ mod shown;
 mod sizing;
 mod spelling;
 mod store;
+mod tls_scheme;
 pub mod typed;
 mod volume;
 
@@ -40,7 +42,6 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use trine_api::TlsScheme;
 use trine_description::DatabaseDescription;
 use trine_endpoint::{EndpointLimits, WireProtocol};
 use trine_notify::HttpUrl;
@@ -53,21 +54,25 @@ pub use trine_protocol::Durability;
 pub use autoscaling::{AutoscalingConfig, ScalingHook};
 pub use backup_window::BackupWindow;
 pub use edit::{member_key, typed_key, typed_value};
+pub use effect::SettingEffect;
 pub use error::ConfigError;
 pub use file_only::is_settable;
 pub use keys::{PARAMETERS, SettingKey};
 pub use maintenance_window::MaintenanceWindow;
 pub use notify::{NotifyConfig, NotifyReceiver};
 pub use overlay::{ConfigSource, SPECIFICATION_FILE, decode_specification, encode_specification};
-pub use ports::Ports;
+pub use ports::{Ports, api_url};
 pub use replace::ReplaceConfig;
 pub use secrets::{NotifySecret, SECRETS_FILE, Secrets};
 pub use setting::Setting;
 pub use settings::{check_acks, rule_values};
-pub use shown::{HIDDEN, public_value, shown_value, without_credentials};
+pub use shown::{
+    HIDDEN, is_custom_parameter, looks_secret, public_value, shown_rule, shown_value, without_credentials,
+};
 pub use sizing::{FittedValue, MACHINE_PERCENT};
 pub use spelling::{canonical_toml, engine_name};
 pub use store::{STORE_KEY_FILE, StoreConfig, load_store_keys};
+pub use tls_scheme::TlsScheme;
 
 pub use secrets::read_secret_file;
 
@@ -488,7 +493,7 @@ impl Config {
     /// The URL of every member's API.
     #[must_use]
     pub fn api_urls(&self) -> Vec<String> {
-        self.members.iter().map(|m| trine_api::api_url(m.socket_address(self.ports.api))).collect()
+        self.members.iter().map(|m| api_url(m.socket_address(self.ports.api))).collect()
     }
 
     /// The address that this node listens on with one of its ports.

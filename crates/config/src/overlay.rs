@@ -6,10 +6,10 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use toml::Value;
-use trine_api::SettingEffect;
 use trine_platform::MachineSize;
 use trine_protocol::{NodeSpecification, Values};
 
+use crate::SettingEffect;
 use crate::fields::Field;
 use crate::file::ConfigDocument;
 use crate::spelling::key_spelling;

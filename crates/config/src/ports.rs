@@ -1,5 +1,7 @@
 //! The ports of a node.
 
+use trine_platform::HostPort;
+
 /// The ports of every node. No two are equal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ports {
@@ -47,4 +49,11 @@ impl Ports {
             ("health", self.health),
         ]
     }
+}
+
+/// The URL of a node's API: HTTP on a loopback address, HTTPS elsewhere.
+#[must_use]
+pub fn api_url(at: impl Into<HostPort>) -> String {
+    let at = at.into();
+    format!("{}://{at}", if at.host.is_loopback() { "http" } else { "https" })
 }

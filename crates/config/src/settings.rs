@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use toml::Value;
-use trine_api::TlsScheme;
 use trine_protocol::{ClusterSettings, Values};
 
+use crate::TlsScheme;
 use crate::fields::Fields;
 use crate::kind::is_name;
 use crate::{ConfigError, EndpointConfig, EngineKind, MaintenanceWindow, MemberConfig, SyncConfig, Timing};

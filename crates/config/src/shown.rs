@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use toml::Value;
-use trine_api::DatabaseSettingsView;
 use trine_notify::HttpUrl;
 
 use crate::kind::Kind;
@@ -12,10 +11,32 @@ use crate::{PARAMETERS, SettingKey};
 /// What stands in the place of a credential.
 pub const HIDDEN: char = '…';
 
+/// Whether only admins may see the value of a parameter. Applications define those with a dot themselves,
+/// and may keep anything in them.
+#[must_use]
+pub fn is_custom_parameter(name: &str) -> bool {
+    name.contains('.')
+}
+
+/// Whether a parameter of the database seems to hold a credential.
+#[must_use]
+pub fn looks_secret(name: &str, value: &str) -> bool {
+    const SIGNS: [&str; 9] =
+        ["pass", "pwd", "secret", "token", "key=", "auth=", "command", "conninfo", "://"];
+    let text = format!("{name}={value}").to_lowercase();
+    SIGNS.iter().any(|sign| text.contains(sign))
+}
+
+/// A line of `engine.hba` up to the value of its first option, since options carry credentials.
+#[must_use]
+pub fn shown_rule(line: &str) -> String {
+    line.split_once('=').map_or_else(|| line.to_owned(), |(rule, _)| format!("{rule}={HIDDEN}"))
+}
+
 /// A value in the syntax of TOML, as everybody may see it who may read the status.
 #[must_use]
 pub fn public_value(key: &str, value: &str) -> String {
-    let is_custom = key.strip_prefix(PARAMETERS).is_some_and(DatabaseSettingsView::is_custom);
+    let is_custom = key.strip_prefix(PARAMETERS).is_some_and(is_custom_parameter);
     if is_custom { Value::from(HIDDEN.to_string()).to_string() } else { shown_value(key, value) }
 }
 
@@ -25,14 +46,12 @@ pub fn shown_value(key: &str, value: &str) -> String {
     let shown: Value = match (SettingKey::named(key).map(|declared| declared.kind), value.parse()) {
         (Some(Kind::Url), Ok(Value::String(url))) => HttpUrl::redact(&url).into(),
         (Some(Kind::Parameter), Ok(parsed)) => {
-            let one = BTreeMap::from([(key.trim_start_matches(PARAMETERS).to_owned(), value.to_owned())]);
             let is_switch = matches!(parsed.as_str(), Some("on" | "off"));
-            let is_harmless = is_switch || DatabaseSettingsView::new(&one, &[]).parameters == one;
+            let is_harmless = is_switch || !looks_secret(key.trim_start_matches(PARAMETERS), value);
             if is_harmless { parsed } else { HIDDEN.to_string().into() }
         }
         (_, Ok(Value::Array(rules))) if key == "engine.hba" => {
-            let rules: Vec<String> = rules.iter().filter_map(Value::as_str).map(str::to_owned).collect();
-            DatabaseSettingsView::new(&BTreeMap::new(), &rules).hba.into()
+            rules.iter().filter_map(Value::as_str).map(shown_rule).collect::<Vec<_>>().into()
         }
         (Some(Kind::Command | Kind::Description), _) | (_, Err(_)) => HIDDEN.to_string().into(),
         (_, Ok(parsed)) => parsed,

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use trine_config::{HIDDEN, looks_secret, shown_rule};
 
 /// The settings that people ask for most. Everybody who may read the status sees them, so they contain no
 /// secret, and no URL or command that may contain one.
@@ -29,26 +30,13 @@ pub struct DatabaseSettingsView {
 }
 
 impl DatabaseSettingsView {
-    /// Whether only admins may see the value of a parameter. Applications define those with a dot themselves,
-    /// and may keep anything in them.
-    #[must_use]
-    pub fn is_custom(name: &str) -> bool {
-        name.contains('.')
-    }
-
     /// Leaves out the credentials of other systems, such as an LDAP server: the token gives no right to them.
     #[must_use]
     pub fn new(parameters: &BTreeMap<String, String>, hba: &[String]) -> Self {
-        const SIGNS: [&str; 9] =
-            ["pass", "pwd", "secret", "token", "key=", "auth=", "command", "conninfo", "://"];
         let parameter = |(name, value): (&String, &String)| {
-            let text = format!("{name}={value}").to_lowercase();
-            let shown = if SIGNS.iter().any(|sign| text.contains(sign)) { "…" } else { value };
-            (name.clone(), shown.to_owned())
+            (name.clone(), if looks_secret(name, value) { HIDDEN.to_string() } else { value.clone() })
         };
-        let rule = |line: &String| {
-            line.split_once('=').map_or_else(|| line.clone(), |(rule, _)| format!("{rule}=…"))
-        };
-        Self { parameters: parameters.iter().map(parameter).collect(), hba: hba.iter().map(rule).collect() }
+        let hba = hba.iter().map(|line| shown_rule(line)).collect();
+        Self { parameters: parameters.iter().map(parameter).collect(), hba }
     }
 }

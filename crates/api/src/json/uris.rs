@@ -4,6 +4,7 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
+use trine_config::TlsScheme;
 
 /// Connection strings for the database's clients. They contain the user, the password and the nodes'
 /// addresses.
@@ -37,65 +38,6 @@ pub struct Uris {
     /// other nodes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub certified: Vec<String>,
-}
-
-/// The schemes of the URIs whose clients can use TLS with an endpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TlsScheme {
-    /// `postgresql://`
-    Postgres,
-    /// `mysql://`
-    MySql,
-    /// `redis://`
-    Redis,
-    /// `mongodb://`
-    MongoDb,
-    /// `http://`
-    Http,
-}
-
-impl TlsScheme {
-    /// The parameters that [`Uris::with_tls`] sets.
-    const PARAMETERS: [&str; 7] =
-        ["sslmode", "sslrootcert", "ssl-mode", "ssl-ca", "ssl_ca_certs", "tls", "tlsCAFile"];
-
-    fn of(uri: &str) -> Option<Self> {
-        Some(match uri.split_once("://")?.0 {
-            "postgresql" | "postgres" => Self::Postgres,
-            "mysql" => Self::MySql,
-            "redis" | "rediss" => Self::Redis,
-            "mongodb" => Self::MongoDb,
-            "http" | "https" => Self::Http,
-            _ => return None,
-        })
-    }
-
-    /// The scheme of a URI in the description of a volume. `None` also if the database does TLS itself.
-    #[must_use]
-    pub fn of_volume(uri: &str) -> Option<Self> {
-        let has_own = ["rediss:", "https:"].iter().any(|scheme| uri.starts_with(scheme))
-            || uri.split(['?', '&']).skip(1).any(|pair| pair.starts_with("ssl") || pair.starts_with("tls"));
-        Self::of(uri).filter(|_| !has_own)
-    }
-
-    fn encrypt(uri: &str, ca: Option<&str>) -> String {
-        let (Some(scheme), Some((name, rest))) = (Self::of(uri), uri.split_once("://")) else {
-            return uri.to_owned();
-        };
-        let (name, encrypted, verified) = match scheme {
-            Self::Postgres => (name, "sslmode=require", "sslmode=verify-full&sslrootcert="),
-            Self::MySql => (name, "ssl-mode=REQUIRED", "ssl-mode=VERIFY_IDENTITY&ssl-ca="),
-            Self::Redis => ("rediss", "", "ssl_ca_certs="),
-            Self::MongoDb => (name, "tls=true", "tls=true&tlsCAFile="),
-            Self::Http => return format!("https://{rest}"),
-        };
-        let added = ca.map_or(encrypted.to_owned(), |ca| format!("{verified}{}", percent_encode(ca)));
-        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
-        let is_other = |pair: &&str| !Self::PARAMETERS.iter().any(|own| pair.split('=').next() == Some(own));
-        let pairs = query.split('&').filter(is_other).chain([&*added]).filter(|pair| !pair.is_empty());
-        let query = pairs.collect::<Vec<_>>().join("&");
-        format!("{name}://{location}{}{query}", if query.is_empty() { "" } else { "?" })
-    }
 }
 
 /// The answer to a request for the connection strings.
@@ -153,7 +95,7 @@ impl Uris {
     /// The same URIs with TLS. They check the certificate against the file `ca`, if there is one.
     #[must_use]
     pub fn with_tls(&self, ca: Option<&str>) -> Self {
-        Self { ca_file: ca.map(str::to_owned), ..self.map(|uri| TlsScheme::encrypt(uri, ca)) }
+        Self { ca_file: ca.map(str::to_owned), ..self.map(|uri| encrypt(uri, ca)) }
     }
 
     fn map(&self, one: impl Fn(&str) -> String) -> Self {
@@ -223,6 +165,29 @@ impl fmt::Debug for Uris {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Uris(…)")
     }
+}
+
+/// The parameters that [`Uris::with_tls`] sets.
+const TLS_PARAMETERS: [&str; 7] =
+    ["sslmode", "sslrootcert", "ssl-mode", "ssl-ca", "ssl_ca_certs", "tls", "tlsCAFile"];
+
+fn encrypt(uri: &str, ca: Option<&str>) -> String {
+    let (Some(scheme), Some((name, rest))) = (TlsScheme::of(uri), uri.split_once("://")) else {
+        return uri.to_owned();
+    };
+    let (name, encrypted, verified) = match scheme {
+        TlsScheme::Postgres => (name, "sslmode=require", "sslmode=verify-full&sslrootcert="),
+        TlsScheme::MySql => (name, "ssl-mode=REQUIRED", "ssl-mode=VERIFY_IDENTITY&ssl-ca="),
+        TlsScheme::Redis => ("rediss", "", "ssl_ca_certs="),
+        TlsScheme::MongoDb => (name, "tls=true", "tls=true&tlsCAFile="),
+        TlsScheme::Http => return format!("https://{rest}"),
+    };
+    let added = ca.map_or(encrypted.to_owned(), |ca| format!("{verified}{}", percent_encode(ca)));
+    let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let is_other = |pair: &&str| !TLS_PARAMETERS.iter().any(|own| pair.split('=').next() == Some(own));
+    let pairs = query.split('&').filter(is_other).chain([&*added]).filter(|pair| !pair.is_empty());
+    let query = pairs.collect::<Vec<_>>().join("&");
+    format!("{name}://{location}{}{query}", if query.is_empty() { "" } else { "?" })
 }
 
 /// Percent-encodes all characters except the unreserved characters of RFC 3986.

@@ -7,6 +7,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::timeout;
+use trine_config::is_custom_parameter;
 
 use crate::answers::{Reply, respond};
 use crate::inputs::Params;
@@ -102,8 +103,7 @@ pub(super) async fn settings(
     State(s): State<Arc<ServerState>>,
 ) -> Reply<DatabaseSettingsView> {
     let mut view = s.control.database_settings();
-    let hidden =
-        view.parameters.iter_mut().filter(|(name, _)| !is_admin && DatabaseSettingsView::is_custom(name));
+    let hidden = view.parameters.iter_mut().filter(|(name, _)| !is_admin && is_custom_parameter(name));
     hidden.for_each(|(_, value)| "…".clone_into(value));
     Reply::ok(&view)
 }

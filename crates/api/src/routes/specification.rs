@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use trine_config::is_custom_parameter;
 
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
 use crate::permission::{Admin, ViewerOrAdmin};
 use crate::server_state::ServerState;
-use crate::{DatabaseSettingsView, SettingsPlan, SettingsRequest, SpecificationView};
+use crate::{SettingsPlan, SettingsRequest, SpecificationView};
 
 pub(super) async fn show(
     ViewerOrAdmin { is_admin }: ViewerOrAdmin,
@@ -17,7 +18,7 @@ pub(super) async fn show(
     respond(async {
         let mut view = s.control.specification().await?;
         for setting in view.settings.iter_mut().filter(|_| !is_admin) {
-            if setting.key.strip_prefix("engine.parameters.").is_some_and(DatabaseSettingsView::is_custom) {
+            if setting.key.strip_prefix("engine.parameters.").is_some_and(is_custom_parameter) {
                 setting.value.iter_mut().for_each(|value| "\"…\"".clone_into(value));
                 setting.drift.values_mut().for_each(|text| "another value".clone_into(text));
             }
