@@ -7,7 +7,7 @@ cd "$(dirname "$0")/../.."
 export LC_ALL=C
 width='function width(line) { gsub(/[\200-\277]/, "", line); return length(line) }'
 
-sources=(crates/*/src sim/src tests/src bench/src)
+sources=(crates/*/src sim/src tests/{,history/}src bench/src)
 twice=$(grep -rhoE '^ *pub (struct|enum|trait|type|union) [A-Za-z0-9_]+' --include='*.rs' "${sources[@]}" |
     awk '{print $NF}' | sort | uniq -d)
 if [ -n "$twice" ]; then

@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../.."
 base=${1:-$(git merge-base HEAD origin/main 2>/dev/null || git rev-parse HEAD)}
 mapfile -t folders < <({ git diff --name-only "$base"; git ls-files --others --exclude-standard; } |
-    sed -nE 's#^(crates/[^/]+|sim|tests|bench)/.*\.(rs|toml)$#\1#p' | sort -u)
+    sed -nE 's#^(crates/[^/]+|sim|tests/history|tests|bench)/.*\.(rs|toml)$#\1#p' | sort -u)
 if [ ${#folders[@]} -eq 0 ]; then
     echo "No crate has changed since ${base:0:10}: no unit tests are run"
     exit 0

@@ -47,10 +47,6 @@ impl Sources {
     pub(crate) fn read(crates: &Path) -> Self {
         let mut sources = Self::default();
         for folder in fs::read_dir(crates).unwrap().map(|entry| entry.unwrap().path()) {
-            // Only tests use the checks of histories.
-            if folder.ends_with("history") {
-                continue;
-            }
             let manifest = fs::read_to_string(folder.join("Cargo.toml")).unwrap();
             sources.has_postcard = manifest.contains("\npostcard");
             for item in ["src/lib.rs", "src/main.rs"].iter().flat_map(|root| read_crate(&folder.join(root))) {
