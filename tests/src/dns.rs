@@ -4,18 +4,16 @@ use std::fs::{self, File};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use hickory_proto::op::{Message, Query, ResponseCode};
 use hickory_proto::rr::{Name, RecordType};
 use trine_platform::{BootClock, Clock as _};
 
 use crate::cluster::Cluster;
 use crate::namespace::{Namespace, run};
+use crate::poller::Poller;
 
 /// The port of DNS servers.
 pub const DNS_PORT: u16 = 53;
@@ -57,65 +55,19 @@ pub struct DnsAnswer {
     pub addresses: Vec<IpAddr>,
 }
 
-/// A thread that asks one node.
-type AskingThread = JoinHandle<Result<Vec<DnsAnswer>>>;
-
-/// The threads that ask all nodes of a cluster for the addresses of one name, again and again.
-#[derive(Debug)]
-pub struct DnsPoller {
-    stop: Arc<AtomicBool>,
-    threads: Vec<(String, AskingThread)>,
-}
-
-impl DnsPoller {
-    /// Starts to ask, from the clients' network.
-    ///
-    /// # Errors
-    /// A node's address can't be used.
-    pub fn start(cluster: &Cluster, name: &str) -> Result<Self> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let mut threads = Vec::new();
-        for node in cluster.nodes() {
-            let server = SocketAddr::new(node.address.parse()?, DNS_PORT);
-            let (name, stop) = (name.to_owned(), Arc::clone(&stop));
-            let thread = cluster.client_namespace().spawn(move || {
-                let mut answers: Vec<DnsAnswer> = Vec::new();
-                while !stop.load(Ordering::Relaxed) {
-                    // A node that is cut off or stopped gives no answer, and clients ask the next one.
-                    if let Ok(addresses) = ask(server, &name)
-                        && answers.last().is_none_or(|last| last.addresses != addresses)
-                    {
-                        let at_ms = i64::try_from(BootClock.wall_ms())?;
-                        answers.push(DnsAnswer { at_ms, addresses });
-                    }
-                    std::thread::sleep(PAUSE);
-                }
-                Ok(answers)
-            });
-            threads.push((node.name.clone(), thread));
+/// Starts to ask all nodes for the addresses of one name.
+///
+/// # Errors
+/// A node's address can't be used.
+pub fn poll_name(cluster: &Cluster, name: &'static str) -> Result<Poller<DnsAnswer>> {
+    Poller::start(cluster, DNS_PORT, PAUSE, move |server, answers: &mut Vec<DnsAnswer>| {
+        // A node that is cut off or stopped gives no answer, and clients ask the next one.
+        if let Ok(addresses) = ask(server, name)
+            && answers.last().is_none_or(|last| last.addresses != addresses)
+        {
+            answers.push(DnsAnswer { at_ms: BootClock.wall_ms().cast_signed(), addresses });
         }
-        Ok(Self { stop, threads })
-    }
-
-    /// Stops, and returns the answers of each node.
-    ///
-    /// # Errors
-    /// A thread could not ask.
-    pub fn finish(mut self) -> Result<Vec<(String, Vec<DnsAnswer>)>> {
-        self.stop.store(true, Ordering::Relaxed);
-        let join = |(node, thread): (String, AskingThread)| {
-            let answers =
-                thread.join().map_err(|_| anyhow!("the thread that asks {node} has panicked"))??;
-            Ok::<_, anyhow::Error>((node, answers))
-        };
-        std::mem::take(&mut self.threads).into_iter().map(join).collect()
-    }
-}
-
-impl Drop for DnsPoller {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
+    })
 }
 
 /// A running DNS server or resolver. Dropping the value kills the process.

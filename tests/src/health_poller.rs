@@ -3,14 +3,12 @@
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::ops::Range;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::JoinHandle;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 
 use crate::cluster::Cluster;
+use crate::poller::Poller;
 use crate::wait::now_ns;
 
 /// The port for health checks, on every node.
@@ -37,61 +35,16 @@ pub struct PrimaryAnswer {
     pub is_primary: bool,
 }
 
-/// A thread that asks one node.
-type PollingThread = JoinHandle<Result<Vec<PrimaryAnswer>>>;
-
-/// The threads that ask the nodes. Each node has one.
-#[derive(Debug)]
-pub struct HealthPoller {
-    stop: Arc<AtomicBool>,
-    threads: Vec<(String, PollingThread)>,
-}
-
-impl HealthPoller {
-    /// Starts to ask all nodes of the cluster, from the clients' network.
-    ///
-    /// # Errors
-    /// A node's address can't be used.
-    pub fn start(cluster: &Cluster) -> Result<Self> {
-        let stop = Arc::new(AtomicBool::new(false));
-        let mut threads = Vec::new();
-        for node in cluster.nodes() {
-            let address = SocketAddr::new(node.address.parse()?, HEALTH_PORT);
-            let stop = Arc::clone(&stop);
-            let thread = cluster.client_namespace().spawn(move || {
-                let mut answers = Vec::new();
-                while !stop.load(Ordering::Relaxed) {
-                    let sent_ns = now_ns();
-                    let is_primary = get(address, "/primary").is_ok_and(|text| text.contains(" 200 "));
-                    answers.push(PrimaryAnswer { sent_ns, received_ns: now_ns(), is_primary });
-                    std::thread::sleep(PAUSE);
-                }
-                Ok(answers)
-            });
-            threads.push((node.name.clone(), thread));
-        }
-        Ok(Self { stop, threads })
-    }
-
-    /// Stops, and returns the answers of each node.
-    ///
-    /// # Errors
-    /// A thread could not ask.
-    pub fn finish(mut self) -> Result<Vec<(String, Vec<PrimaryAnswer>)>> {
-        self.stop.store(true, Ordering::Relaxed);
-        let join = |(node, thread): (String, PollingThread)| {
-            let answers =
-                thread.join().map_err(|_| anyhow!("the thread that asks {node} has panicked"))??;
-            Ok::<_, anyhow::Error>((node, answers))
-        };
-        std::mem::take(&mut self.threads).into_iter().map(join).collect()
-    }
-}
-
-impl Drop for HealthPoller {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
+/// Starts to ask all nodes whether they are the primary.
+///
+/// # Errors
+/// A node's address can't be used.
+pub fn poll_primary(cluster: &Cluster) -> Result<Poller<PrimaryAnswer>> {
+    Poller::start(cluster, HEALTH_PORT, PAUSE, |address, answers| {
+        let sent_ns = now_ns();
+        let is_primary = get(address, "/primary").is_ok_and(|text| text.contains(" 200 "));
+        answers.push(PrimaryAnswer { sent_ns, received_ns: now_ns(), is_primary });
+    })
 }
 
 /// Sends a request with HTTP/1.0, and returns the whole answer with its head.

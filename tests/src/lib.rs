@@ -27,6 +27,7 @@ pub mod machine_lock;
 pub mod mariadb;
 pub mod namespace;
 pub mod notification_receiver;
+pub mod poller;
 pub mod postgres;
 pub mod process;
 pub mod prometheus;

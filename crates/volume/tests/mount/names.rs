@@ -6,27 +6,9 @@ use std::os::unix::fs::symlink;
 use std::os::unix::net::{UnixListener, UnixStream};
 
 use rustix::fs::{CWD, FileType, Mode, OFlags, RenameFlags, makedev};
-use rustix::io::Errno;
 
 use crate::common::Pair;
-use crate::recorder::{Recorder, compare};
-
-const NEW: OFlags = OFlags::CREATE.union(OFlags::RDWR);
-
-fn mode(mode: u32) -> Mode {
-    Mode::from_raw_mode(mode)
-}
-
-fn write(fd: &OwnedFd, offset: u64, data: &[u8]) -> Result<usize, Errno> {
-    rustix::io::pwrite(fd, data, offset)
-}
-
-fn read(fd: &OwnedFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
-    let mut data = vec![0; len];
-    let read = rustix::io::pread(fd, &mut *data, offset)?;
-    data.truncate(read);
-    Ok(data)
-}
+use crate::recorder::{NEW, Recorder, compare, mode, read, write};
 
 #[test]
 fn every_rename() {

@@ -2,34 +2,15 @@
 
 use std::fs;
 use std::io::Read;
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 
 use rustix::fs::{
-    Access, AtFlags, CWD, FallocateFlags, FlockOperation, Gid, Mode, OFlags, Timespec, Timestamps, Uid,
-    XattrFlags,
+    Access, AtFlags, CWD, FallocateFlags, FlockOperation, Gid, OFlags, Timespec, Timestamps, Uid, XattrFlags,
 };
 use rustix::io::Errno;
 
 use crate::common::Pair;
-use crate::recorder::{Recorder, compare};
-
-const NEW: OFlags = OFlags::CREATE.union(OFlags::RDWR);
-
-fn mode(mode: u32) -> Mode {
-    Mode::from_raw_mode(mode)
-}
-
-fn write(fd: &OwnedFd, offset: u64, data: &[u8]) -> Result<usize, Errno> {
-    rustix::io::pwrite(fd, data, offset)
-}
-
-fn read(fd: &OwnedFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
-    let mut data = vec![0; len];
-    let read = rustix::io::pread(fd, &mut *data, offset)?;
-    data.truncate(read);
-    Ok(data)
-}
+use crate::recorder::{NEW, Recorder, compare, mode, read, write};
 
 #[test]
 fn opening() {

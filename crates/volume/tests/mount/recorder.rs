@@ -11,6 +11,23 @@ use std::os::fd::OwnedFd;
 
 use crate::common::Pair;
 
+pub(crate) const NEW: OFlags = OFlags::CREATE.union(OFlags::RDWR);
+
+pub(crate) fn mode(mode: u32) -> Mode {
+    Mode::from_raw_mode(mode)
+}
+
+pub(crate) fn write(fd: &OwnedFd, offset: u64, data: &[u8]) -> Result<usize, Errno> {
+    rustix::io::pwrite(fd, data, offset)
+}
+
+pub(crate) fn read(fd: &OwnedFd, offset: u64, len: usize) -> Result<Vec<u8>, Errno> {
+    let mut data = vec![0; len];
+    let read = rustix::io::pread(fd, &mut *data, offset)?;
+    data.truncate(read);
+    Ok(data)
+}
+
 /// The calls in one of the directories, with their results.
 pub(crate) struct Recorder {
     pub(crate) dir: PathBuf,

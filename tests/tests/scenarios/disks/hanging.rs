@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use trine_tests::figures::measure;
 use trine_tests::scenario::scenario_with;
-use trine_tests::{DiskKind, Options, Scenario, StatusOutput, WriterOptions, now_ns, wait_until};
+use trine_tests::{Cluster, DiskKind, Options, StatusOutput, WriterOptions, now_ns, wait_until};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -19,15 +19,27 @@ fn n1_on_a_disk_that_can_hang() -> Options {
 }
 
 /// Makes this node the primary, and returns the epoch.
-fn led_by(s: &Scenario, node: &str) -> Result<u64> {
-    let status = s.cluster.wait_healthy()?;
-    if status.primary.as_deref() != Some(node) {
-        s.cluster.trine_ok(&["switchover", "--to", node])?;
+pub(crate) fn led_by(cluster: &Cluster, node: &str) -> Result<u64> {
+    if cluster.wait_healthy()?.primary.as_deref() != Some(node) {
+        cluster.trine_ok(&["switchover", "--to", node])?;
     }
-    let led = s.cluster.wait_status(&format!("{node} to lead a healthy cluster"), SOON, |s| {
-        s.is_healthy() && s.primary.as_deref() == Some(node)
+    let leads = |now: &StatusOutput| now.is_healthy() && now.primary.as_deref() == Some(node);
+    Ok(cluster.wait_status(&format!("{node} to lead a healthy cluster"), SOON, leads)?.epoch)
+}
+
+/// Checks that n1, whose disk hangs, says so. Then lets the disk go on.
+pub(crate) fn check_fenced_and_thaw(cluster: &Cluster) -> Result<()> {
+    // The agent itself does not wait for the disk, so it still answers.
+    cluster.query_only(&["n1"]);
+    wait_until("n1 to say that it has stopped serving", SOON, || {
+        let told: StatusOutput = serde_json::from_str(&cluster.trine_ok(&["status", "--json"])?)?;
+        Ok(told.node("n1").is_some_and(|n| n.state == "fenced"))
     })?;
-    Ok(led.epoch)
+    cluster.query_only(&[]);
+    cluster.disk().thaw()?;
+    let status = cluster.wait_healthy()?;
+    ensure!(status.primary.as_deref() != Some("n1"), "the node whose disk hung took the lead back");
+    Ok(())
 }
 
 #[test]
@@ -37,7 +49,7 @@ fn a_primary_whose_disk_hangs_is_replaced_and_rejoins_when_it_goes_on() {
         "disk-hangs",
         &n1_on_a_disk_that_can_hang(),
         |s| {
-            let epoch = led_by(s, "n1")?;
+            let epoch = led_by(&s.cluster, "n1")?;
             let writer = s.writer()?;
             // Some clients know only the endpoint of the node whose disk hangs, and also read.
             s.writer_with(WriterOptions {
@@ -51,17 +63,7 @@ fn a_primary_whose_disk_hangs_is_replaced_and_rejoins_when_it_goes_on() {
             let status = s.cluster.wait_new_primary(epoch)?;
             ensure!(status.primary.as_deref() != Some("n1"), "a node whose disk hangs leads");
             writer.wait_acked(200)?;
-            // The agent itself does not wait for the disk, so it still answers.
-            s.cluster.query_only(&["n1"]);
-            wait_until("n1 to say that it has stopped serving", SOON, || {
-                let told: StatusOutput = serde_json::from_str(&s.cluster.trine_ok(&["status", "--json"])?)?;
-                Ok(told.node("n1").is_some_and(|n| n.state == "fenced"))
-            })?;
-            s.cluster.query_only(&[]);
-            s.cluster.disk().thaw()?;
-            let status = s.cluster.wait_healthy()?;
-            ensure!(status.primary.as_deref() != Some("n1"), "the node whose disk hung took the lead back");
-            Ok(())
+            check_fenced_and_thaw(&s.cluster)
         },
         |_, reports| {
             let gap = reports[0].longest_gap_after(hung.get());
@@ -79,7 +81,7 @@ fn a_standby_whose_disk_hangs_costs_no_commit() {
         &n1_on_a_disk_that_can_hang(),
         |s| {
             // n1 was the first node of the cluster, so it is most likely still the leader of consensus.
-            let epoch = led_by(s, "n2")?;
+            let epoch = led_by(&s.cluster, "n2")?;
             let writer = s.writer()?;
             writer.wait_acked(50)?;
             hung.set(now_ns());

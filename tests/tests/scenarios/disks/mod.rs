@@ -2,7 +2,7 @@
 
 mod damaged_pages;
 mod data;
-mod hanging;
+pub(crate) mod hanging;
 mod log_room;
 mod logs;
 mod lying;

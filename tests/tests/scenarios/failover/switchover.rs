@@ -93,26 +93,23 @@ fn with_a_hung_archive_command() {
     });
 }
 
-fn to_a_target_whose_receiver_hangs(s: &Scenario) -> Result<()> {
+fn to_a_target_with_a_frozen(s: &Scenario, process: &str) -> Result<()> {
     let writer = s.writer()?;
     let target = s.cluster.wait_healthy()?.standbys()[0].clone();
-    let receiver = s.cluster.backend(&target, "walreceiver")?;
-    s.cluster.signal(receiver, Signal::STOP)?;
+    let frozen = s.cluster.backend(&target, process)?;
+    s.cluster.signal(frozen, Signal::STOP)?;
     writer.wait_acked(50)?;
     let outcome = done_or_refused(s, &target, &writer);
-    s.cluster.signal(receiver, Signal::CONT)?;
+    s.cluster.signal(frozen, Signal::CONT)?;
     outcome
 }
 
+fn to_a_target_whose_receiver_hangs(s: &Scenario) -> Result<()> {
+    to_a_target_with_a_frozen(s, "walreceiver")
+}
+
 fn to_a_target_whose_replay_hangs(s: &Scenario) -> Result<()> {
-    let writer = s.writer()?;
-    let target = s.cluster.wait_healthy()?.standbys()[0].clone();
-    let startup = s.cluster.backend(&target, "startup")?;
-    s.cluster.signal(startup, Signal::STOP)?;
-    writer.wait_acked(50)?;
-    let outcome = done_or_refused(s, &target, &writer);
-    s.cluster.signal(startup, Signal::CONT)?;
-    outcome
+    to_a_target_with_a_frozen(s, "startup")
 }
 
 /// A long transaction does not delay a switchover for ever, and nothing that was acknowledged is lost.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::test_root;
-use trine_tests::dns::{DNS_PORT, DnsPoller, NameServer, ask, build_musl_lookup, command_with_resolver};
+use trine_tests::dns::{DNS_PORT, NameServer, ask, build_musl_lookup, command_with_resolver, poll_name};
 use trine_tests::figures::measure;
 use trine_tests::namespace::run;
 use trine_tests::process::own_id;
@@ -186,7 +186,7 @@ fn names_lead_to_the_primary_through_every_resolver() {
         };
         check(&old)?;
 
-        let poller = DnsPoller::start(cluster, WRITER)?;
+        let poller = poll_name(cluster, WRITER)?;
         cluster.kill_node(&old)?;
         let status = cluster.wait_new_primary(status.epoch)?;
         let new = status.primary.context("the new primary")?;

@@ -9,7 +9,7 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::cluster::Node;
 use trine_tests::haproxy::Haproxy;
-use trine_tests::health_poller::{HealthPoller, contradictions, get};
+use trine_tests::health_poller::{contradictions, get, poll_primary};
 use trine_tests::round::dose;
 use trine_tests::{Cluster, Options, WriterOptions, scenario, wait_until};
 
@@ -65,7 +65,7 @@ fn haproxy_with_patronis_configuration_leads_to_the_primary() {
         let path = s.cluster.dir().join("haproxy.cfg");
         fs::write(&path, with_servers(&configuration, s.cluster.nodes())?)?;
         let _haproxy = Haproxy::start(s.cluster.client_namespace(), &path)?;
-        let poller = HealthPoller::start(&s.cluster)?;
+        let poller = poll_primary(&s.cluster)?;
         let leads_to = |primary: &str| {
             wait_until(&format!("HAProxy to lead to {primary} only"), Duration::from_secs(60), || {
                 Ok(targets(&s.cluster)? == [primary])

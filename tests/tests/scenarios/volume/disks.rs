@@ -9,7 +9,9 @@ use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::volume::{VolumeScenario, redis_scenario};
-use trine_tests::{Cluster, DiskKind, Options, StatusOutput, wait_until};
+use trine_tests::{Cluster, DiskKind, Options, StatusOutput};
+
+use crate::disks::hanging::{check_fenced_and_thaw, led_by};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -17,36 +19,17 @@ fn n1_on(disk: DiskKind) -> Options {
     Options { disks: vec![("n1", disk)], ..Options::network() }.with_unequal_disks()
 }
 
-/// Makes this node the primary, and returns the epoch.
-fn led_by(s: &VolumeScenario, node: &str) -> Result<u64> {
-    if s.primary()?.0 != node {
-        s.cluster.trine_ok(&["switchover", "--to", node])?;
-    }
-    let leads = |now: &StatusOutput| now.is_healthy() && now.primary.as_deref() == Some(node);
-    Ok(s.cluster.wait_status(&format!("{node} to lead a healthy cluster"), SOON, leads)?.epoch)
-}
-
 #[test]
 fn a_primary_whose_disk_hangs_is_replaced() {
     redis_scenario("v-disk-hangs", n1_on(DiskKind::Freezable), |s| {
-        let epoch = led_by(s, "n1")?;
+        let epoch = led_by(&s.cluster, "n1")?;
         let clients = s.clients()?;
         clients.wait_acked(50)?;
         s.cluster.disk().freeze()?;
         let status = s.cluster.wait_new_primary(epoch)?;
         ensure!(status.primary.as_deref() != Some("n1"), "a node whose disk hangs leads");
         clients.wait_acked(200)?;
-        // The agent itself does not wait for the disk, so it still answers.
-        s.cluster.query_only(&["n1"]);
-        wait_until("n1 to say that it has stopped serving", SOON, || {
-            let told: StatusOutput = serde_json::from_str(&s.cluster.trine_ok(&["status", "--json"])?)?;
-            Ok(told.node("n1").is_some_and(|n| n.state == "fenced"))
-        })?;
-        s.cluster.query_only(&[]);
-        s.cluster.disk().thaw()?;
-        let status = s.cluster.wait_healthy()?;
-        ensure!(status.primary.as_deref() != Some("n1"), "the node whose disk hung took the lead back");
-        Ok(())
+        check_fenced_and_thaw(&s.cluster)
     });
 }
 
@@ -71,7 +54,7 @@ fn a_mount_that_waits_for_a_hanging_disk_ends_with_the_hang() -> Result<()> {
 #[test]
 fn a_standby_whose_disk_hangs_costs_no_write() {
     redis_scenario("v-standby-hangs", n1_on(DiskKind::Freezable), |s| {
-        let epoch = led_by(s, "n2")?;
+        let epoch = led_by(&s.cluster, "n2")?;
         let clients = s.clients()?;
         s.cluster.disk().freeze()?;
         s.cluster.query_only(&["n2", "n3"]);
@@ -134,7 +117,7 @@ impl Drop for ManyFiles {
 fn a_disk_without_inodes_costs_no_write() {
     let options = n1_on(DiskKind::FewFiles(4000)).set("volume.journal_mb=16").set("sync.grace_ms=2000");
     redis_scenario("v-inodes", options, |s| {
-        let epoch = led_by(s, "n2")?;
+        let epoch = led_by(&s.cluster, "n2")?;
         let clients = s.clients()?;
         let files = ManyFiles::but_for(s, "n1", 60)?;
         s.cluster.wait_status("the sync rule to do without n1", SOON, |s| {
@@ -147,7 +130,7 @@ fn a_disk_without_inodes_costs_no_write() {
         ensure!(status.epoch == epoch, "a standby without inodes ended epoch {epoch}");
 
         // A primary hands over before it has no inodes.
-        let epoch = led_by(s, "n1")?;
+        let epoch = led_by(&s.cluster, "n1")?;
         let files = ManyFiles::but_for(s, "n1", 400)?;
         let status = s.cluster.wait_new_primary(epoch)?;
         ensure!(status.primary.as_deref() != Some("n1"), "a node without inodes leads");
@@ -163,7 +146,7 @@ fn a_disk_without_inodes_costs_no_write() {
 fn a_full_disk_costs_no_write() {
     let options = n1_on(DiskKind::Small(400)).set("volume.journal_mb=16").set("sync.grace_ms=2000");
     redis_scenario("v-full", options, |s| {
-        let epoch = led_by(s, "n2")?;
+        let epoch = led_by(&s.cluster, "n2")?;
         let clients = s.clients()?;
         let n1_leaves = |s: &StatusOutput| {
             let problem = s.node("n1").and_then(|n| n.problem.as_deref()).unwrap_or_default();
@@ -193,7 +176,7 @@ fn a_full_disk_costs_no_write() {
         ensure!(status.epoch == epoch, "a standby's full disk ended epoch {epoch}");
 
         // A primary hands over before its disk is full.
-        let epoch = led_by(s, "n1")?;
+        let epoch = led_by(&s.cluster, "n1")?;
         let filler = Filler::but_for(s, "n1", 110)?;
         let status = s.cluster.wait_new_primary(epoch)?;
         ensure!(status.primary.as_deref() != Some("n1"), "a node whose disk is full leads");
