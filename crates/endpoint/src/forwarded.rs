@@ -39,7 +39,7 @@ pub struct ForwardedSession {
 }
 
 impl ForwardedSession {
-    /// The settings that [`relay_forwarded`] uses: no pause, new counters, and the default time limit.
+    /// A session with no pause, new counters, and the default time limit.
     #[must_use]
     pub fn new(wire: WireProtocol, permit: Option<Arc<dyn Permit>>, cancel: CancellationToken) -> Self {
         Self {
@@ -54,7 +54,8 @@ impl ForwardedSession {
     }
 
     /// Forwards bytes between the forwarding node and the database. Returns when one of them closes the
-    /// connection, the permit is no longer valid or `cancel` is cancelled.
+    /// connection, the permit is no longer valid or `cancel` is cancelled. Then this side only closes the
+    /// connection. The other node's endpoint tells the client why.
     pub async fn relay(self, stream: impl Into<Conn>, backend: impl Into<Conn>) {
         let tracker = Tracker::new(self.wire);
         self.relay_boxed(stream.into(), backend.into(), tracker).await;
@@ -83,18 +84,6 @@ impl ForwardedSession {
             tracing::debug!(?ended, "a forwarded session has ended");
         })
     }
-}
-
-/// Serves a session that another node's endpoint forwarded to this node. Bytes are forwarded in both
-/// directions while `permit` is valid and `cancel` is not cancelled. Then this side only closes the
-/// connection. The other node's endpoint tells the client why.
-pub async fn relay_forwarded(
-    stream: impl Into<Conn>,
-    backend: impl Into<Conn>,
-    permit: Arc<dyn Permit>,
-    cancel: CancellationToken,
-) {
-    ForwardedSession::new(WireProtocol::Raw, Some(permit), cancel).relay(stream, backend).await;
 }
 
 struct ForwardedMonitor(ForwardedSession);

@@ -56,7 +56,7 @@ pub use conn::{Conn, EndpointListener};
 pub use counters::{BusySessions, CounterValues, Counters};
 pub use dial::{Backend, Dialer, Permit};
 pub use endpoint::Endpoint;
-pub use forwarded::{ForwardedSession, relay_forwarded};
+pub use forwarded::ForwardedSession;
 pub use limits::EndpointLimits;
 pub use mysql::ddl::has_volatile_default;
 pub use mysql::tokens::{mysql_words, tokens as mysql_tokens};

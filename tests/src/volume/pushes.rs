@@ -103,12 +103,6 @@ impl PushClients {
         self.results.lock().unwrap().acked.len()
     }
 
-    /// Returns the highest index of the list that is acknowledged so far.
-    #[must_use]
-    pub fn last_index(&self) -> u64 {
-        self.results.lock().unwrap().acked.keys().next_back().copied().unwrap_or(0)
-    }
-
     /// Waits until `more` further values are acknowledged, and at least one of each client.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use trine_endpoint::{Conn, ForwardedSession, Route, Target, WireProtocol, relay_forwarded};
+use trine_endpoint::{Conn, ForwardedSession, Route, Target, WireProtocol};
 use trine_platform::BoxStream;
 use trine_protocol::Epoch;
 
@@ -121,7 +121,8 @@ async fn a_forwarded_session_obeys_permit_and_cancel() {
         let lease = Arc::new(AtomicBool::new(true));
         let cancel = CancellationToken::new();
         let (far, backend): (BoxStream, BoxStream) = (Box::new(far), Box::new(backend));
-        let task = tokio::spawn(relay_forwarded(far, backend, permit(&lease), cancel.clone()));
+        let session = ForwardedSession::new(WireProtocol::Raw, Some(permit(&lease)), cancel.clone());
+        let task = tokio::spawn(session.relay(far, backend));
         near.write_all(b"ask").await.unwrap();
         let mut got = [0; 3];
         within(db.read_exact(&mut got)).await.unwrap();
