@@ -40,25 +40,20 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: this node has not joined the cluster.
-    async fn specification(&self) -> Result<SpecificationView, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn specification(&self) -> Result<SpecificationView, ApiError>;
 
     /// Changes settings, or says what the change would do. Asks consensus and all nodes.
     ///
     /// # Errors
     /// [`ApiError`] says why the change can't be made.
-    async fn change_settings(&self, _: SettingsRequest, _: Actor) -> Result<SettingsPlan, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn change_settings(&self, request: SettingsRequest, actor: Actor)
+    -> Result<SettingsPlan, ApiError>;
 
     /// Says how far the rollout is, and whether `revision` was rolled back. Asks consensus.
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn rollout(&self, _revision: u64) -> Result<RolloutStatus, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn rollout(&self, revision: u64) -> Result<RolloutStatus, ApiError>;
 
     /// Waits for an event with a number greater than `after`. The future may be dropped at any time.
     async fn new_events(&self, after: u64);
@@ -67,41 +62,35 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rotate_secret(&self, _: SecretRotation, _: Actor) -> Result<Rotated, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn rotate_secret(&self, rotation: SecretRotation, actor: Actor) -> Result<Rotated, ApiError>;
 
     /// Returns the nodes' certificates.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn certificates(&self) -> Result<ClusterCertificates, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn certificates(&self) -> Result<ClusterCertificates, ApiError>;
 
     /// Replaces certificates. Returns when the nodes use them.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rotate_certificates(&self, _: CertificateRotation, _: Actor) -> Result<Rotated, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn rotate_certificates(
+        &self,
+        rotation: CertificateRotation,
+        actor: Actor,
+    ) -> Result<Rotated, ApiError>;
 
     /// Says how far the latest upgrade is. Asks consensus.
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn upgrade_status(&self) -> Result<UpgradeStatus, ApiError> {
-        Ok(UpgradeStatus::default())
-    }
+    async fn upgrade_status(&self) -> Result<UpgradeStatus, ApiError>;
 
     /// Checks, rehearses, starts or cancels an upgrade. Asks all nodes.
     ///
     /// # Errors
     /// [`ApiError`] says why this can't be done now.
-    async fn upgrade(&self, _: UpgradeRequest, _: Actor) -> Result<UpgradePlan, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn upgrade(&self, request: UpgradeRequest, actor: Actor) -> Result<UpgradePlan, ApiError>;
 
     /// Returns connection strings with the user, the password and every node's address. Only for callers with
     /// the token.
@@ -111,17 +100,13 @@ pub trait Control: NodeHealth {
     async fn uris(&self) -> Result<Uris, ApiError>;
 
     /// The port of the health checks, if there is one besides the API's.
-    fn health_port(&self) -> Option<u16> {
-        None
-    }
+    fn health_port(&self) -> Option<u16>;
 
     /// Asks the primary for the users and databases of applications.
     ///
     /// # Errors
     /// [`ApiError`]: there is no primary, or trine does not know this database's users.
-    async fn applications(&self) -> Result<Applications, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn applications(&self) -> Result<Applications, ApiError>;
 
     /// Makes the primary change its users or databases, and waits for the commit.
     ///
@@ -129,43 +114,33 @@ pub trait Control: NodeHealth {
     /// Those of [`Control::applications`], or why the change is refused.
     async fn change_applications(
         &self,
-        _: ApplicationRequest,
-        _: Actor,
-    ) -> Result<ApplicationOutcome, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+        request: ApplicationRequest,
+        actor: Actor,
+    ) -> Result<ApplicationOutcome, ApiError>;
 
     /// Makes the primary give a user a right.
     ///
     /// # Errors
     /// As [`Control::change_applications`].
-    async fn grant(&self, _: GrantRequest, _: Actor) -> Result<ApplicationOutcome, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn grant(&self, request: GrantRequest, actor: Actor) -> Result<ApplicationOutcome, ApiError>;
 
     /// Returns the sessions and statements of all nodes.
     ///
     /// # Errors
     /// [`ApiError`]: the database has no such views.
-    async fn activity(&self) -> Result<Activity, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn activity(&self) -> Result<Activity, ApiError>;
 
     /// Promotes or demotes the cluster, or changes whom it follows.
     ///
     /// # Errors
     /// [`ApiError`] says what is in the way.
-    async fn change_site(&self, _: SiteRequest, _: Actor) -> Result<SiteAnswer, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn change_site(&self, request: SiteRequest, actor: Actor) -> Result<SiteAnswer, ApiError>;
 
     /// Ends a session, or its statement.
     ///
     /// # Errors
     /// [`ApiError`]: there is no such session, or its node does not answer.
-    async fn end_session(&self, _: EndSessionRequest, _: Actor) -> Result<(), ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn end_session(&self, request: EndSessionRequest, actor: Actor) -> Result<(), ApiError>;
 
     /// Makes every node examine its database, and returns the findings. Only for callers with the token.
     ///
@@ -183,69 +158,48 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`]: no primary is open to clients, or the cluster has no volume.
-    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn drill_rows(&self, request: DrillRowsRequest) -> Result<DrillRows, ApiError>;
 
     /// Stores a drill that `actor` has run, and returns the drill's name. Only for callers with the token.
     ///
     /// # Errors
-    /// [`ApiError`]: the report is not valid, or this node can't store the drill now. By default, no drill is
-    /// stored.
-    async fn record_drill(&self, drill: FinishedDrill, actor: Actor) -> Result<String, ApiError> {
-        let _ = (drill, actor);
-        Err(ApiError::wrong_use("this node stores no drills"))
-    }
+    /// [`ApiError`]: the report is not valid, or this node can't store the drill now.
+    async fn record_drill(&self, drill: FinishedDrill, actor: Actor) -> Result<String, ApiError>;
 
     /// Makes this node begin a base backup. The node's status shows the progress. Only for callers with the
     /// token.
     ///
     /// # Errors
-    /// [`ApiError`]: the request is not valid, or an earlier one has not ended. By default, there is no
-    /// store.
-    async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError> {
-        let _ = request;
-        Err(ApiError::wrong_use("this node has no store"))
-    }
+    /// [`ApiError`]: the request is not valid, or an earlier one has not ended.
+    async fn start_backup(&self, request: BackupRequest) -> Result<BackupStatus, ApiError>;
 
     /// Returns the content of the store. All callers share one reading of the store, so the answer may be
     /// some minutes old. `since_ms` (in milliseconds since the Unix epoch) asks for a reading that began no
     /// earlier; the node still pauses between two readings. Only for callers with the token.
     ///
     /// # Errors
-    /// [`ApiError`]: `wrong_use` without a store, which is the default; `failed` if the store can't be read;
+    /// [`ApiError`]: `wrong_use` without a store; `failed` if the store can't be read;
     /// `unknown` while the first reading is under way.
-    async fn backups(&self, since_ms: u64) -> Result<BackupCatalog, ApiError> {
-        let _ = since_ms;
-        Err(ApiError::wrong_use("this node has no store"))
-    }
+    async fn backups(&self, since_ms: u64) -> Result<BackupCatalog, ApiError>;
 
     /// Says what a restore would read, or why the state can't be restored. Changes nothing. Only for callers
     /// with the token.
     ///
     /// # Errors
     /// Those of [`Control::backups`]. Or the position is not valid, or the time is in the future.
-    async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError> {
-        let _ = target;
-        Err(ApiError::wrong_use("this node has no store"))
-    }
+    async fn preview_restore(&self, target: RestoreQuery) -> Result<RestorePreview, ApiError>;
 
     /// Changes the members, or says what the change would do. Asks consensus.
     ///
     /// # Errors
     /// [`ApiError`] says why the change can't be made.
-    async fn change_members(&self, _: MembersRequest, _: Actor) -> Result<MembersAnswer, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn change_members(&self, request: MembersRequest, actor: Actor) -> Result<MembersAnswer, ApiError>;
 
     /// Registers a read replica, or renews its registration. Only for callers with the replica token.
     ///
     /// # Errors
-    /// [`ApiError`] says why this node sends no sessions to the replica. By default, there is no store.
-    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError> {
-        let _ = report;
-        Err(ApiError::wrong_use("this node has no store"))
-    }
+    /// [`ApiError`] says why this node sends no sessions to the replica.
+    async fn report_replica(&self, report: ReplicaReport) -> Result<ReplicaInstructions, ApiError>;
 
     /// Says what a request would do, and whether the cluster would accept it now. Changes nothing. Only for
     /// callers with the token.
@@ -279,142 +233,99 @@ pub trait Control: NodeHealth {
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn switchover(&self, _: SwitchoverRequest, _: Actor) -> Result<Accepted, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn switchover(&self, request: SwitchoverRequest, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Requests a rebuild. Returns when the request is accepted.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn rebuild(&self, _: RebuildRequest, _: Actor) -> Result<Accepted, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn rebuild(&self, request: RebuildRequest, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Says what a switchover would do. Asks each idle session of all nodes what it holds.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn plan_switchover(&self, _: SwitchoverRequest) -> Result<SwitchoverPlan, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn plan_switchover(&self, request: SwitchoverRequest) -> Result<SwitchoverPlan, ApiError>;
 
     /// Counts the sessions of the switchover that ended `epoch`. Asks all nodes, and waits for their moves.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn switchover_moves(&self, _epoch: u64) -> Result<SessionMoves, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn switchover_moves(&self, epoch: u64) -> Result<SessionMoves, ApiError>;
 
     /// Counts the sessions that have moved and ended. Asks all nodes.
     ///
     /// # Errors
     /// [`ApiError`].
-    async fn move_totals(&self) -> Result<MoveTotals, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn move_totals(&self) -> Result<MoveTotals, ApiError>;
 
     /// Ends the rebuild, switchover or failover that is under way. Only for callers with the token.
     ///
     /// # Errors
     /// [`ApiError`]: there is none.
-    async fn cancel(&self, _: Actor) -> Result<Accepted, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn cancel(&self, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Pauses for a time, or avoids a zone.
     ///
     /// # Errors
     /// [`ApiError`] says why this can't be done now.
-    async fn restrain(&self, _: RestraintRequest, _: Actor) -> Result<Accepted, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn restrain(&self, request: RestraintRequest, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Lets a last survivor commit alone, until a standby is back. Only for callers with the token.
     ///
     /// # Errors
     /// [`ApiError`]: there is none.
-    async fn write_alone(&self, _: Actor) -> Result<Accepted, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn write_alone(&self, actor: Actor) -> Result<Accepted, ApiError>;
 
-    /// Returns the metrics of this node as text. `accept` is the `Accept` header of the request. By default
-    /// there are no metrics.
-    fn metrics(&self, accept: &str) -> MetricsText {
-        let _ = accept;
-        MetricsText { content_type: "text/plain; version=0.0.4", text: String::new() }
-    }
+    /// Returns the metrics of this node as text. `accept` is the `Accept` header of the request.
+    fn metrics(&self, accept: &str) -> MetricsText;
 
     /// The cluster's own token, as it is now. `None`: that of the server's settings.
-    fn cluster_token(&self) -> Option<String> {
-        None
-    }
+    fn cluster_token(&self) -> Option<String>;
 
     /// The named tokens that this node knows, also the expired ones.
-    fn named_tokens(&self) -> Vec<TokenRecord> {
-        Vec::new()
-    }
+    fn named_tokens(&self) -> Vec<TokenRecord>;
 
     /// Creates or revokes a named token. Waits for consensus, and for the other nodes.
     ///
     /// # Errors
     /// [`ApiError`]: the request is not valid, or too few voters answer.
-    async fn change_token(&self, _: TokenRequest, _: Actor) -> Result<ChangedToken, ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn change_token(&self, request: TokenRequest, actor: Actor) -> Result<ChangedToken, ApiError>;
 
     /// Whether this node knows that a login to the console has ended.
-    fn has_logged_out(&self, _login: &str) -> bool {
-        false
-    }
+    fn has_logged_out(&self, login: &str) -> bool;
 
     /// Ends a login to the console. Waits for consensus, and for the other nodes.
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn log_out(&self, _: Logout) -> Result<(), ApiError> {
-        Err(ApiError::wrong_use("this node is not a member of a cluster"))
-    }
+    async fn log_out(&self, logout: Logout) -> Result<(), ApiError>;
 
     /// Waits until this node knows all that consensus has decided so far.
     ///
     /// # Errors
     /// [`ApiError`]: too few voters answer.
-    async fn catch_up(&self) -> Result<(), ApiError> {
-        Ok(())
-    }
+    async fn catch_up(&self) -> Result<(), ApiError>;
 
     /// Records an event for something that `actor` has done without a decision of consensus.
-    fn record_deed(&self, _: Actor, _text: String) {}
+    fn record_deed(&self, actor: Actor, text: String);
 
     /// Whether everybody who reaches the port may read the metrics.
-    fn are_metrics_public(&self) -> bool {
-        false
-    }
+    fn are_metrics_public(&self) -> bool;
 
     /// Returns the latest values of these series, from `since_ms` on (in milliseconds since the Unix epoch),
     /// at intervals of `step_s` seconds. A series that does not exist is left out.
     ///
     /// # Errors
     /// [`ApiError`]: there are no such intervals.
-    fn history(&self, series: &[String], step_s: u64, since_ms: u64) -> Result<MetricsHistory, ApiError> {
-        let _ = (series, step_s, since_ms);
-        Ok(MetricsHistory::default())
-    }
+    fn history(&self, series: &[String], step_s: u64, since_ms: u64) -> Result<MetricsHistory, ApiError>;
 
     /// Returns the settings of this node's database.
-    fn database_settings(&self) -> DatabaseSettingsView {
-        DatabaseSettingsView::default()
-    }
+    fn database_settings(&self) -> DatabaseSettingsView;
 
     /// Returns the names of all series with a history.
-    fn history_series(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn history_series(&self) -> Vec<String>;
 
     /// Counts a request to the API. `path` contains no details, so that there are only a few different paths.
-    fn count_request(&self, path: &str, code: u16) {
-        let _ = (path, code);
-    }
+    fn count_request(&self, path: &str, code: u16);
 }

@@ -59,25 +59,7 @@ pub fn refusal(status: &Status, node: &NodeName) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn healthy() -> Status {
-        let node = |name: &str, role: &str| {
-            serde_json::json!({"name": name, "zone": name, "address": "127.0.0.1", "role": role,
-            "state": "running",
-                "agent_pid": 1, "guard_pid": 2, "database_pid": 3, "database_port": 6500, "data_dir": "/d",
-                "data_epoch": 4,
-                "position": "0/4", "lag_bytes": 0, "lag_seconds": 0.0})
-        };
-        serde_json::from_value(serde_json::json!({
-            "cluster": "demo", "engine": "postgres", "epoch": 4, "primary": "n1", "health": "healthy",
-            "paused": null,
-            "sync": {"standbys": ["n2", "n3"], "acks": 1}, "endpoints": {"writer": [], "reader": [],
-            "api": []},
-            "nodes": [node("n1", "primary"), node("n2", "standby"), node("n3", "standby")],
-            "writable": true, "leader": "n1",
-        }))
-        .unwrap()
-    }
+    use crate::fuzzing::fake::healthy_status as healthy;
 
     fn refused(node: &str, change: impl FnOnce(&mut Status)) -> String {
         let mut status = healthy();

@@ -297,6 +297,8 @@ pub(crate) mod tests {
     use jiff::Timestamp;
     use trine_api::ApiError;
 
+    pub(crate) use trine_api::fuzzing::fake::healthy_status as status;
+
     use super::*;
     use crate::plan::DrillOptions;
     use crate::session::{DrillDatabase, DrillSession};
@@ -365,25 +367,6 @@ pub(crate) mod tests {
         async fn remove_table(&mut self) -> Result<(), DrillStatementError> {
             Ok(())
         }
-    }
-
-    /// The status of a healthy cluster.
-    pub(crate) fn status() -> Status {
-        let node = |name: &str, role: &str, pid: u32| {
-            serde_json::json!({"name": name, "zone": name, "address": "127.0.0.1", "role": role,
-            "state": "running",
-                "agent_pid": 1, "guard_pid": 2, "database_pid": pid, "database_port": 6500, "data_dir": "/d",
-                "data_epoch": 4, "position": "0/4", "lag_bytes": 0, "lag_seconds": 0.0})
-        };
-        serde_json::from_value(serde_json::json!({
-            "cluster": "demo", "engine": "postgres", "epoch": 4, "primary": "n1", "health": "healthy",
-            "paused": null,
-            "sync": {"standbys": ["n2", "n3"], "acks": 1}, "endpoints": {"writer": [], "reader": [],
-            "api": []},
-            "nodes": [node("n1", "primary", 11), node("n2", "standby", 12), node("n3", "standby", 13)],
-            "writable": true, "leader": "n1",
-        }))
-        .unwrap()
     }
 
     #[tokio::test]

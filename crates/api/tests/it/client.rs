@@ -35,16 +35,17 @@ async fn reading_is_open_on_the_machine_and_changes_need_the_token() {
         assert!(e.to_string().contains("token"), "{e}");
     }
     let known = client(&url, Some(TOKEN));
-    assert_eq!(known.uris().await.unwrap().writer, "w");
+    assert_eq!(known.uris().await.unwrap().writer, "postgresql://w");
     assert_eq!(known.request(&Request::Resume).await.unwrap().request, Some(7));
     let tested = known.test_notifications(Some("Zoë & co")).await.unwrap();
     assert_eq!(tested.targets[0].name, "Zoë & co");
     let actor = |name: &str| {
         Some(Actor { name: name.to_owned(), role: ActorRole::Operator, from: [127, 0, 0, 1].into() })
     };
-    assert_eq!(*server.agent.actor.lock().unwrap(), actor("an operator"));
+    let last = || server.agent.requests.lock().pop().map(|(_, actor)| actor);
+    assert_eq!(last(), actor("an operator"));
     known.clone().with_user(Some("Zoë".to_owned())).request(&Request::Resume).await.unwrap();
-    assert_eq!(*server.agent.actor.lock().unwrap(), actor("Zoë"));
+    assert_eq!(last(), actor("Zoë"));
     let refused = known.request(&Request::Failover { to: None }).await.unwrap_err();
     assert_eq!(code_of(&refused), Some(ErrorCode::Unsafe));
     assert_eq!(refused.to_string(), "that could lose a commit");
@@ -78,7 +79,7 @@ async fn another_node_answers_for_one_that_is_gone_or_frozen() {
     assert!(client(&urls[2..3], None).status().await.unwrap().leader.is_none());
     let behind = serve(Some("n2"), None).await;
     let status = client(&[behind.at, server.at].map(api_url), None).status().await.unwrap();
-    assert!(status.nodes.is_empty(), "a node that has missed an epoch was believed");
+    assert_eq!(status.epoch, 4, "a node that has missed an epoch was believed");
     let nobody = client(&urls[..1], None).status().await.unwrap_err();
     assert!(nobody.to_string().contains(&urls[0]), "{nobody}");
     // If a node can't reach the others, the client sends the request to the next node.
@@ -182,5 +183,5 @@ async fn a_dry_run_that_does_not_exist_changes_nothing() {
         let answer = raw(server.at, &text).await;
         assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("no dry_run"), "{path}: {answer}");
     }
-    assert_eq!(*server.agent.actor.lock().unwrap(), None);
+    assert!(server.agent.requests.lock().is_empty());
 }

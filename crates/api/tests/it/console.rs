@@ -4,11 +4,10 @@ mod roles;
 
 use std::fs;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use async_trait::async_trait;
 use http_body_util::{BodyExt, Empty};
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
@@ -17,21 +16,17 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
-use trine_api::{
-    Accepted, ApiError, ApiServer, AvailabilityReport, BackupCatalog, Control, DrillStatus, EventView,
-    Findings, HealthView, Logout, MetricsText, Month, NodeHealth, NotificationTest, PatroniDocument, Preview,
-    Request, RestorePreview, RestoreQuery, ServerConfig, ServingRole, Status, TokenRecord, Uris,
-};
+use trine_api::fuzzing::fake::{FakeAgent, server_config};
+use trine_api::{ApiServer, ServerConfig};
 use trine_platform::{Clock, Network, RelayThreads, TcpNetwork};
-use trine_protocol::{Actor, Moment, Records};
+use trine_protocol::Moment;
 use trine_transport::Authority;
 
-use crate::server::{self, SOON, TOKEN};
+use crate::server::{SOON, TOKEN};
 
 const MINUTE: u64 = 60;
 /// The size of a node's metrics, in bytes.
@@ -51,128 +46,11 @@ impl Clock for ManualClock {
     }
 }
 
-/// A cluster whose latest event and status a test changes.
-#[derive(Default)]
-struct Cluster {
-    token: Mutex<Option<String>>,
-    named: Mutex<Vec<TokenRecord>>,
-    events: watch::Sender<u64>,
-    name: Mutex<String>,
-    /// The records that consensus has. `None`: the node reaches no majority.
-    decided: Mutex<Option<Arc<Mutex<Records>>>>,
-    /// The records that the node has.
-    known: Mutex<Records>,
-}
-
-impl NodeHealth for Cluster {
-    fn health(&self) -> HealthView {
-        HealthView { role: ServingRole::Primary, ..HealthView::default() }
-    }
-
-    fn patroni(&self, _document: PatroniDocument) -> serde_json::Value {
-        serde_json::Value::Null
-    }
-}
-
-#[async_trait]
-impl Control for Cluster {
-    async fn status(&self) -> Result<Status, ApiError> {
-        let node = |name: &str, address: &str| {
-            serde_json::json!({"name": name, "zone": name, "address": address, "role": "standby",
-                "state": "running", "agent_pid": 1, "guard_pid": 2, "database_pid": 3, "database_port": 6500,
-                "data_dir": "/d", "data_epoch": 4, "position": null, "lag_bytes": 0, "lag_seconds": 0.0})
-        };
-        let api = ["https://10.0.0.1:6400", "https://10.0.0.2:6400"];
-        Ok(serde_json::from_value(serde_json::json!({
-            "cluster": *self.name.lock().unwrap(), "engine": "postgres", "epoch": 1, "primary": "n1",
-            "health": "healthy", "paused": null, "sync": {"standbys": [], "acks": 0},
-            "endpoints": {"writer": [], "reader": [], "api": api}, "last_event": *self.events.borrow(),
-            "nodes": [node("n1", "10.0.0.1"), node("n2", "10.0.0.2")],
-        }))
-        .unwrap())
-    }
-
-    async fn events(&self, after: u64, _since_ms: u64, limit: usize) -> Result<Vec<EventView>, ApiError> {
-        Ok(server::events(after, *self.events.borrow(), limit))
-    }
-
-    async fn new_events(&self, after: u64) {
-        let _ = self.events.subscribe().wait_for(|last| *last > after).await;
-    }
-
-    async fn uris(&self) -> Result<Uris, ApiError> {
-        Ok(Uris::new(vec!["w".into()], vec!["r".into()]))
-    }
-
-    async fn examine(&self) -> Result<Findings, ApiError> {
-        Ok(Findings::default())
-    }
-
-    async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError> {
-        Ok(Vec::new())
-    }
-
-    async fn availability(&self, _month: Option<Month>) -> Result<AvailabilityReport, ApiError> {
-        Ok(AvailabilityReport::default())
-    }
-
-    async fn backups(&self, _since_ms: u64) -> Result<BackupCatalog, ApiError> {
-        Ok(BackupCatalog::default())
-    }
-
-    async fn preview_restore(&self, _target: RestoreQuery) -> Result<RestorePreview, ApiError> {
-        Ok(RestorePreview::default())
-    }
-
-    async fn preview(&self, request: Request) -> Result<Preview, ApiError> {
-        Ok(Preview { title: format!("{request:?}"), ..Preview::default() })
-    }
-
-    async fn test_notifications(&self, _target: Option<String>) -> Result<NotificationTest, ApiError> {
-        Ok(NotificationTest { node: "n1".parse().unwrap(), targets: Vec::new() })
-    }
-
-    async fn request(&self, _request: Request, actor: Actor) -> Result<Accepted, ApiError> {
-        Ok(Accepted { message: actor.name, ..Accepted::default() })
-    }
-
-    fn cluster_token(&self) -> Option<String> {
-        self.token.lock().unwrap().clone()
-    }
-
-    fn named_tokens(&self) -> Vec<TokenRecord> {
-        self.named.lock().unwrap().clone()
-    }
-
-    fn has_logged_out(&self, login: &str) -> bool {
-        Logout::is_in(&self.known.lock().unwrap(), login)
-    }
-
-    async fn log_out(&self, logout: Logout) -> Result<(), ApiError> {
-        self.catch_up().await?;
-        let mut known = self.known.lock().unwrap();
-        let edit = logout.edit(&known, 0).map_err(ApiError::failed)?.unwrap_or_default();
-        known.extend(edit.records.into_iter().filter_map(|(key, value)| Some((key, value?))));
-        self.decided.lock().unwrap().as_ref().unwrap().lock().unwrap().clone_from(&known);
-        Ok(())
-    }
-
-    async fn catch_up(&self) -> Result<(), ApiError> {
-        let decided = self.decided.lock().unwrap().clone().ok_or(ApiError::no_majority("too few voters"))?;
-        self.known.lock().unwrap().clone_from(&decided.lock().unwrap());
-        Ok(())
-    }
-
-    fn metrics(&self, _accept: &str) -> MetricsText {
-        MetricsText { content_type: "text/plain", text: "x".repeat(METRICS_SIZE) }
-    }
-}
-
 /// A node of a cluster. Its API runs until this value is dropped.
 struct Node {
     at: SocketAddr,
     clock: Arc<ManualClock>,
-    cluster: Arc<Cluster>,
+    cluster: Arc<FakeAgent>,
     _stop: DropGuard,
 }
 
@@ -181,20 +59,20 @@ impl Node {
         let listener = TcpNetwork.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         let (at, stop) = (listener.local_addr().unwrap(), CancellationToken::new());
         let clock = Arc::new(ManualClock(AtomicU64::new(1_000_000)));
-        let cluster = Arc::new(Cluster {
-            events: watch::channel(2).0,
-            name: Mutex::new("demo".to_owned()),
-            decided: Mutex::new(Some(Arc::default())),
-            ..Cluster::default()
-        });
+        let mut cluster = FakeAgent { metrics_size: METRICS_SIZE, ..FakeAgent::default() };
+        let status = cluster.status.get_mut();
+        for (node, address) in status.nodes.iter_mut().zip(["10.0.0.1", "10.0.0.2"]) {
+            node.address = address.into();
+            status.endpoints.api.push(format!("https://{address}:6400"));
+        }
+        let cluster = Arc::new(cluster);
         let config = ServerConfig {
-            token: TOKEN.into(),
             tls,
-            cluster: "demo".into(),
             cluster_id: cluster_id.into(),
             node: name.parse().unwrap(),
             host_names: vec!["console.example".into()],
             clock: clock.clone(),
+            ..server_config()
         };
         let server = ApiServer::new(cluster.clone(), config);
         tokio::spawn(server.run(listener, RelayThreads::inline(), stop.clone()));
@@ -203,8 +81,8 @@ impl Node {
 
     /// From now on, this node shares consensus with `other`. `None`: it is cut off.
     fn reach(&self, other: Option<&Self>) {
-        let decided = other.and_then(|other| other.cluster.decided.lock().unwrap().clone());
-        *self.cluster.decided.lock().unwrap() = decided;
+        let decided = other.and_then(|other| other.cluster.decided.lock().clone());
+        *self.cluster.decided.lock() = decided;
     }
 
     fn pass(&self, seconds: u64) {
@@ -396,7 +274,7 @@ async fn a_stream_goes_on_where_the_last_one_ended() {
     node.cluster.events.send_replace(3);
     let next = read_until(&mut stream, &["event: event\nid: 3\ndata: {\"number\":3"]).await;
     assert!(!next.contains("id: 2\n"), "{next}");
-    *node.cluster.name.lock().unwrap() = "renamed".to_owned();
+    node.cluster.status.lock().cluster = "renamed".to_owned();
     read_until(&mut stream, &["event: status\ndata: {\"cluster\":\"renamed\""]).await;
     drop(stream);
     node.cluster.events.send_replace(5);

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use trine_api::{ClientError, Request, api_url};
 use trine_platform::RelayThreads;
 
-use crate::server::{SOON, TOKEN, TestServer, client, get, raw, serve, serve_on};
+use crate::server::{SOON, Stuck, TOKEN, client, get, raw, serve, serve_on};
 
 #[tokio::test]
 async fn what_makes_no_sense_is_refused_and_harms_nobody() {
@@ -69,9 +69,9 @@ async fn strangers_do_not_close_the_api() {
 }
 
 /// Waits until the first call of `examine` blocks its thread.
-async fn wait_blocked(server: &TestServer) {
+async fn wait_blocked(stuck: &Stuck) {
     let blocked = async {
-        while server.agent.stuck.lock().unwrap().is_some() {
+        while stuck.lock().unwrap().is_some() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };
@@ -80,11 +80,11 @@ async fn wait_blocked(server: &TestServer) {
 
 #[tokio::test]
 async fn a_request_that_never_waits_holds_up_only_the_api() {
-    let (server, go_on) = serve_on(&RelayThreads::start(1).unwrap()).await;
+    let (server, go_on, first) = serve_on(&RelayThreads::start(1).unwrap()).await;
     let client = client(&[api_url(server.at)], Some(TOKEN));
     let asked = tokio::spawn(async move { client.examine().await });
     // This is the server's own thread. If the request blocked it, the test would never get past this line.
-    wait_blocked(&server).await;
+    wait_blocked(&first).await;
     go_on.send(()).unwrap();
     timeout(SOON, asked).await.unwrap().unwrap().unwrap();
 }
@@ -92,13 +92,13 @@ async fn a_request_that_never_waits_holds_up_only_the_api() {
 #[tokio::test]
 async fn beside_a_request_that_never_ends_others_are_answered_soon() {
     let threads = RelayThreads::start(1).unwrap();
-    let (server, go_on) = serve_on(&threads).await;
+    let (server, go_on, first) = serve_on(&threads).await;
     tokio::spawn(async move { threads.replace_hung_threads("api", Duration::from_millis(100)).await });
     let client = client(&[api_url(server.at)], Some(TOKEN));
     let stuck = client.clone();
     let asked = tokio::spawn(async move { stuck.examine().await });
     let answered = async {
-        wait_blocked(&server).await;
+        wait_blocked(&first).await;
         // A request on the old thread gets no answer. A load balancer asks again, too.
         while !matches!(timeout(Duration::from_millis(100), client.status()).await, Ok(Ok(_))) {}
     };
@@ -109,7 +109,7 @@ async fn beside_a_request_that_never_ends_others_are_answered_soon() {
 
 #[tokio::test]
 async fn a_request_that_panics_costs_only_its_own_answer() {
-    let (server, go_on) = serve_on(&RelayThreads::start(1).unwrap()).await;
+    let (server, go_on, _) = serve_on(&RelayThreads::start(1).unwrap()).await;
     drop(go_on);
     let client = client(&[api_url(server.at)], Some(TOKEN));
     let lost = timeout(SOON, client.examine()).await.unwrap();

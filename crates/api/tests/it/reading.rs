@@ -50,7 +50,7 @@ async fn metrics_are_text_and_their_history_is_json() {
 async fn the_availability_is_that_of_one_month() {
     let server = serve(Some("n1"), None).await;
     let client = client(&[api_url(server.at)], None);
-    for (month, answered) in [(None, "now"), (Some("2026-12".parse().unwrap()), "2026-12")] {
+    for (month, answered) in [(None, "2026-12"), (Some("2026-11".parse().unwrap()), "2026-11")] {
         assert_eq!(client.availability(month).await.unwrap().summary.month, answered);
     }
     for (query, host, status) in

@@ -4,26 +4,19 @@ mod finding;
 
 use std::net::SocketAddr;
 use std::process::{Command, Output, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use async_trait::async_trait;
 use tokio_util::sync::{CancellationToken, DropGuard};
+use trine_api::fuzzing::fake::{FakeAgent, TOKEN, healthy_status as status, server_config};
 use trine_api::{
-    Accepted, ApiError, ApiServer, AvailabilityReport, ClusterFinding, Control, DrillStatus, EventView,
-    Findings, HealthView, LossEstimate, Month, NodeHealth, NodeRole, NotificationTest, PatroniDocument,
-    Preview, Request, RequestState, RequestStatus, ServerConfig, Status, TargetAnswer, Uris,
-    VerificationStatus, api_url,
+    Accepted, ApiError, ApiServer, ClusterFinding, Findings, LossEstimate, NodeRole, Request, RequestState,
+    RequestStatus, Status, Uris, VerificationStatus, api_url,
 };
-use trine_platform::{BootClock, Network, RelayThreads, TcpNetwork};
-use trine_protocol::Actor;
-
-const TOKEN: &str = "the-token-of-these-tests";
+use trine_platform::{Network, RelayThreads, TcpNetwork};
 
 /// A simulated cluster. It does each request at once, unless a test sets something else.
 #[derive(Default)]
 struct FakeCluster {
-    status: Mutex<Option<Status>>,
-    requests: Mutex<Vec<Request>>,
     /// The result of every request.
     outcome: Option<(RequestState, &'static str)>,
     refuse: Option<ApiError>,
@@ -35,113 +28,21 @@ struct FakeCluster {
     stuck: bool,
 }
 
-fn status() -> Status {
-    let node = |name: &str, role: &str| {
-        serde_json::json!({"name": name, "zone": name, "address": "127.0.0.1", "role": role,
-        "state": "running",
-            "agent_pid": 1, "guard_pid": 2, "database_pid": 3, "database_port": 6500, "data_dir": "/d",
-            "data_epoch": 4,
-            "position": "0/4000000", "lag_bytes": 0, "lag_seconds": 0.0, "sync": role == "standby"})
-    };
-    serde_json::from_value(serde_json::json!({
-        "cluster": "demo", "engine": "postgres", "epoch": 4, "primary": "n1", "health": "healthy",
-        "paused": null,
-        "sync": {"standbys": ["n2", "n3"], "acks": 1}, "endpoints": {"writer": [], "reader": [], "api": []},
-        "nodes": [node("n1", "primary"), node("n2", "standby"), node("n3", "standby")],
-        "writable": true, "leader": "n1",
-    }))
-    .unwrap()
-}
-
-impl NodeHealth for FakeCluster {
-    fn health(&self) -> HealthView {
-        HealthView::default()
+impl FakeCluster {
+    fn into_agent(self) -> FakeAgent {
+        let examined = vec!["n1".parse().unwrap(), "n2".parse().unwrap()];
+        let found = self.refuse.clone().map_or(Ok(Findings { findings: self.found.clone(), examined }), Err);
+        FakeAgent {
+            on_examine: Box::new(move || found.clone()),
+            on_request: Box::new(move |request, _, status| self.answer(request, status)),
+            ..FakeAgent::default()
+        }
     }
 
-    fn patroni(&self, _document: PatroniDocument) -> serde_json::Value {
-        serde_json::Value::Null
-    }
-}
-
-#[async_trait]
-impl Control for FakeCluster {
-    async fn status(&self) -> Result<Status, ApiError> {
-        Ok(self.status.lock().unwrap().get_or_insert_with(status).clone())
-    }
-
-    async fn events(&self, after: u64, _since_ms: u64, _limit: usize) -> Result<Vec<EventView>, ApiError> {
-        let event = EventView {
-            number: 1,
-            time: "2026-01-01T00:00:00Z".into(),
-            kind: "failover".into(),
-            epoch: 4,
-            node: Some("n1".parse().unwrap()),
-            proposer: Some("n3".parse().unwrap()),
-            actor: None,
-            text: "n1 is primary in epoch 4".into(),
-            evidence: serde_json::json!({"sealed voters": "3"}),
-        };
-        Ok(if after == 0 { vec![event] } else { Vec::new() })
-    }
-
-    async fn new_events(&self, _after: u64) {
-        std::future::pending().await
-    }
-
-    async fn uris(&self) -> Result<Uris, ApiError> {
-        let instances = vec!["postgresql://n1".into(), "postgresql://n2".into()];
-        Ok(Uris { instances, ..Uris::new(vec!["postgresql://w".into()], vec!["postgresql://r".into()]) })
-    }
-
-    async fn examine(&self) -> Result<Findings, ApiError> {
+    fn answer(&self, request: Request, status: &mut Status) -> Result<Accepted, ApiError> {
         if let Some(refused) = &self.refuse {
             return Err(refused.clone());
         }
-        Ok(Findings {
-            findings: self.found.clone(),
-            examined: vec!["n1".parse().unwrap(), "n2".parse().unwrap()],
-        })
-    }
-
-    async fn drills(&self) -> Result<Vec<DrillStatus>, ApiError> {
-        Ok(Vec::new())
-    }
-
-    async fn preview(&self, _request: Request) -> Result<Preview, ApiError> {
-        Ok(Preview::default())
-    }
-
-    async fn test_notifications(&self, target: Option<String>) -> Result<NotificationTest, ApiError> {
-        let answer = |name: &str, error: Option<&str>| TargetAnswer {
-            name: name.to_owned(),
-            error: error.map(str::to_owned),
-        };
-        let targets = match target {
-            Some(name) => vec![answer(&name, None)],
-            None => vec![answer("oncall", None), answer("chat", Some("https://a.example answers 500"))],
-        };
-        Ok(NotificationTest { node: "n1".parse().unwrap(), targets })
-    }
-
-    async fn availability(&self, _month: Option<Month>) -> Result<AvailabilityReport, ApiError> {
-        Ok(serde_json::from_value(serde_json::json!({
-            "summary": {"month": "2026-12", "up_minutes": 40_000, "down_minutes": 1, "unknown_minutes": 7,
-                "percent": 99.9975, "seconds_without_writes": 61, "planned_seconds": 2},
-            "days": [{"date": "2026-12-03", "down_minutes": 1, "unknown_minutes": 7,
-                "seconds_without_writes": 61}],
-            "outages": [{"from_ms": 1_796_306_531_000_u64, "to_ms": 1_796_306_592_000_u64, "planned": false,
-                "events": [1]}],
-        }))
-        .unwrap())
-    }
-
-    async fn request(&self, request: Request, _actor: Actor) -> Result<Accepted, ApiError> {
-        self.requests.lock().unwrap().push(request.clone());
-        if let Some(refused) = &self.refuse {
-            return Err(refused.clone());
-        }
-        let mut status = self.status.lock().unwrap();
-        let status = status.get_or_insert_with(self::status);
         if let Request::AcceptDataLoss { confirm: false, .. } = request {
             let estimate = LossEstimate {
                 node: "n3".parse().unwrap(),
@@ -196,7 +97,7 @@ impl Control for FakeCluster {
 /// The API of the simulated cluster. It runs until this value is dropped.
 struct Api {
     at: SocketAddr,
-    cluster: Arc<FakeCluster>,
+    cluster: Arc<FakeAgent>,
     _runtime: tokio::runtime::Runtime,
     _stop: DropGuard,
 }
@@ -206,17 +107,8 @@ impl Api {
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let stop = CancellationToken::new();
-        let cluster = Arc::new(cluster);
-        let config = ServerConfig {
-            token: TOKEN.into(),
-            tls: None,
-            cluster: "demo".into(),
-            cluster_id: "demo".into(),
-            node: "n1".parse().unwrap(),
-            host_names: Vec::new(),
-            clock: Arc::new(BootClock),
-        };
-        let server = ApiServer::new(cluster.clone(), config);
+        let cluster = Arc::new(cluster.into_agent());
+        let server = ApiServer::new(cluster.clone(), server_config());
         let listener = runtime.block_on(TcpNetwork.listen("127.0.0.1:0".parse().unwrap())).unwrap();
         let at = listener.local_addr().unwrap();
         runtime.spawn(server.run(listener, RelayThreads::inline(), stop.clone()));
@@ -242,7 +134,7 @@ impl Api {
     }
 
     fn requests(&self) -> Vec<Request> {
-        self.cluster.requests.lock().unwrap().clone()
+        self.cluster.requests.lock().iter().map(|(request, _)| request.clone()).collect()
     }
 }
 
@@ -297,10 +189,7 @@ fn what_is_asked_for_is_waited_for() {
     let json: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!((code, json.get("primary")), (Some(0), Some(&serde_json::json!("n3"))));
     let (code, ..) = api.says(&["pause", "--reason", "new disks"]);
-    assert_eq!(
-        (code, api.cluster.status.lock().unwrap().as_ref().unwrap().paused.as_deref()),
-        (Some(0), Some("new disks"))
-    );
+    assert_eq!((code, api.cluster.status.lock().paused.as_deref()), (Some(0), Some("new disks")));
     assert_eq!(api.says(&["resume"]).0, Some(0));
     assert_eq!(api.says(&["node", "rebuild", "n2"]).0, Some(0));
     let (code, _, err) = api.says(&["switchover", "--to", "n9"]);
@@ -509,8 +398,8 @@ fn quoted_text_stays_text() {
     let text = "a\x1b[2J\u{9b}\u{202e}\nforged";
     let paused = Status { paused: Some(text.into()), ..status() };
     let outcome = Some((RequestState::Failed, text));
-    let api =
-        Api::of(FakeCluster { status: Mutex::new(Some(paused.clone())), outcome, ..Default::default() });
+    let api = Api::of(FakeCluster { outcome, ..FakeCluster::default() });
+    *api.cluster.status.lock() = paused.clone();
     let json = api.says(&["status", "--json"]).1;
     assert_eq!(serde_json::from_str::<Status>(&json).unwrap(), paused);
     for shown in [json, api.says(&["status"]).1, api.says(&["switchover"]).2] {

@@ -109,7 +109,7 @@ impl Node {
         let token = format!("trine_{name}{created_ms}");
         let view =
             TokenView { name: name.into(), role, created_ms, expires_ms: Some(created_ms + seconds * 1000) };
-        self.cluster.named.lock().unwrap().push(TokenRecord::new(view, &token));
+        self.cluster.named.lock().push(TokenRecord::new(view, &token));
         [bearer(&token), self.page(&json!({ "token": token }).to_string()).await]
     }
 
@@ -118,7 +118,7 @@ impl Node {
     }
 
     fn revoke(&self, name: &str) {
-        self.cluster.named.lock().unwrap().retain(|record| record.view.name != name);
+        self.cluster.named.lock().retain(|record| record.view.name != name);
     }
 
     async fn json(&self, line: &str, headers: &str, body: &str) -> Value {
@@ -314,8 +314,8 @@ async fn a_node_that_may_have_missed_a_logout_lets_a_session_only_look() {
 async fn a_rotated_token_and_its_replica_token_last_for_their_time() {
     let node = Node::start("n1", "c1", None).await;
     let (session, now_ms) = (format!("{PAGE}{}", node.session().await), node.clock.wall_ms());
-    *node.cluster.token.lock().unwrap() = Some("newer".into());
-    node.cluster.named.lock().unwrap().push(TokenRecord::retired("old", TOKEN, "c1", now_ms, now_ms + 1000));
+    *node.cluster.token.lock() = Some("newer".into());
+    node.cluster.named.lock().push(TokenRecord::retired("old", TOKEN, "c1", now_ms, now_ms + 1000));
     let answers = async |token: &str| {
         let report = node.status("POST /v1/replicas", &bearer(&replica_token(token, "c1")), "").await;
         (node.status("GET /v1/endpoints", &bearer(token), "").await, report)
