@@ -1,6 +1,7 @@
 //! The type of all connections. Sockets have their own variants, so that the relay calls them directly. Any
 //! other stream is boxed.
 
+use std::any::Any;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;
@@ -105,10 +106,10 @@ impl fmt::Debug for Conn {
 impl From<BoxStream> for Conn {
     /// Takes a Unix socket out of its box. Other streams stay boxed.
     fn from(s: BoxStream) -> Self {
-        if !(*s).as_any().is::<UnixStream>() {
+        if !(&*s as &dyn Any).is::<UnixStream>() {
             return Self::Boxed(s);
         }
-        match s.into_any().downcast::<UnixStream>() {
+        match (s as Box<dyn Any>).downcast::<UnixStream>() {
             Ok(socket) => Self::Unix(*socket),
             Err(_) => unreachable!("it is one"),
         }

@@ -14,28 +14,9 @@ use tokio::sync::oneshot;
 use crate::{MonitoredStream, MoveToRuntime, ThreadPriority, set_thread_priority};
 
 /// A two-way stream of bytes.
-pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + Any {
-    /// The stream as [`Any`], to test its type.
-    fn as_any(&self) -> &dyn Any;
-    /// The stream as [`Any`], to change it.
-    fn as_any_mut(&mut self) -> &mut dyn Any;
-    /// The stream as [`Any`], to convert it to its type.
-    fn into_any(self: Box<Self>) -> Box<dyn Any>;
-}
+pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin + Any {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin + Any> Stream for T {
-    fn as_any(&self) -> &dyn Any {
-        self
-    }
-
-    fn as_any_mut(&mut self) -> &mut dyn Any {
-        self
-    }
-
-    fn into_any(self: Box<Self>) -> Box<dyn Any> {
-        self
-    }
-}
+impl<T: AsyncRead + AsyncWrite + Send + Unpin + Any> Stream for T {}
 
 /// Any [`Stream`].
 pub type BoxStream = Box<dyn Stream>;
@@ -43,9 +24,10 @@ pub type BoxStream = Box<dyn Stream>;
 impl MoveToRuntime for BoxStream {
     /// Moves a TCP socket. Other streams are simulated and belong to no runtime.
     fn move_to_runtime(self) -> io::Result<Self> {
-        if (*self).as_any().is::<MonitoredStream>() {
+        let stream: &dyn Any = &*self;
+        if stream.is::<MonitoredStream>() {
             move_boxed::<MonitoredStream>(self)
-        } else if (*self).as_any().is::<TcpStream>() {
+        } else if stream.is::<TcpStream>() {
             move_boxed::<TcpStream>(self)
         } else {
             Ok(self)
@@ -54,7 +36,7 @@ impl MoveToRuntime for BoxStream {
 }
 
 fn move_boxed<S: Stream + MoveToRuntime>(stream: BoxStream) -> io::Result<BoxStream> {
-    match stream.into_any().downcast::<S>() {
+    match (stream as Box<dyn Any>).downcast::<S>() {
         Ok(socket) => Ok(Box::new((*socket).move_to_runtime()?)),
         Err(_) => Err(io::Error::other("the stream is not a TCP socket")),
     }
@@ -184,7 +166,7 @@ fn monitor(s: TcpStream) -> io::Result<MonitoredStream> {
 /// arrive every few seconds, also during a pause in which it reads nothing. So the loss of this node is
 /// noticed within about 11 s, on every kernel. Simulated connections stay as they are.
 pub fn expect_keepalive(stream: &mut dyn Stream) {
-    if let Some(tcp) = stream.as_any_mut().downcast_mut::<MonitoredStream>() {
+    if let Some(tcp) = (stream as &mut dyn Any).downcast_mut::<MonitoredStream>() {
         tcp.expect_keepalive();
     }
 }
