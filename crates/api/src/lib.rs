@@ -32,9 +32,7 @@ mod unread_answers;
 pub use access::{Logout, TOKEN_PREFIX, TokenRecord, replica_token};
 pub use client::{Client, ClientError};
 pub use control::Control;
-pub use health::{
-    HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth, check_health,
-};
+pub use health::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};
 pub use health_server::HealthServer;
 pub use json::activity::{Activity, EndSessionRequest, NodeActivity};
 pub use json::applications::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest, GrantRequest};

@@ -12,11 +12,6 @@ type Answer = (StatusCode, &'static str);
 /// Answers the health check `path` with this query for a node in this state. `None`: no check has this path.
 ///
 /// As in Patroni, `/is_primary` and `/read_only` mean the same as `/primary` and `/read-only`.
-#[must_use]
-pub fn check_health(path: &str, query: &str, view: &HealthView) -> Option<Answer> {
-    check_node(path, query, view, &PlatformView::default)
-}
-
 pub(super) fn check_node(
     path: &str,
     query: &str,
@@ -125,7 +120,7 @@ mod tests {
 
     fn code(check: &str, view: &HealthView) -> u16 {
         let (path, query) = check.split_once('?').unwrap_or((check, ""));
-        check_health(path, query, view).map_or(404, |(status, _)| status.as_u16())
+        check_node(path, query, view, &PlatformView::default).map_or(404, |(status, _)| status.as_u16())
     }
 
     /// Each row: the checks that have the same answers, then whether the answer is 200 for: the primary, a

@@ -7,7 +7,6 @@ mod conditions;
 mod description;
 mod view;
 
-pub use check::check_health;
 pub use view::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};
 
 pub(crate) use answer::{is_allowed, respond};

@@ -346,7 +346,7 @@ impl PostgresTracker {
 mod tests {
     use super::*;
 
-    fn msg(kind: u8, body: &[u8]) -> Vec<u8> {
+    pub(super) fn msg(kind: u8, body: &[u8]) -> Vec<u8> {
         let mut m = vec![kind];
         m.extend((u32::try_from(body.len()).unwrap() + 4).to_be_bytes());
         m.extend(body);

@@ -170,13 +170,7 @@ impl ServerScanner {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn msg(kind: u8, body: &[u8]) -> Vec<u8> {
-        let mut m = vec![kind];
-        m.extend((u32::try_from(body.len()).unwrap() + 4).to_be_bytes());
-        m.extend(body);
-        m
-    }
+    use crate::postgres::tests::msg;
 
     /// Scans `all` in pieces that end at `cuts`. Returns the bytes that may be forwarded, whether the rest
     /// must be held back, and the statuses seen.

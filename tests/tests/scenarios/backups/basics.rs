@@ -28,7 +28,7 @@ fn add_step(cluster: &Cluster, step: &str) -> Result<String> {
     on_primary(cluster, "select pg_current_wal_flush_lsn()")
 }
 
-fn shipper(cluster: &Cluster) -> Result<String> {
+pub(super) fn shipper(cluster: &Cluster) -> Result<String> {
     Ok(store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned())
 }
 

@@ -13,6 +13,8 @@ use trine_tests::scenario::wait_event;
 use trine_tests::store::{TestStore, store_status, verify_deep, wait_restorable};
 use trine_tests::{Cluster, Options, WriterOptions, checks, on_both, scenario_on, wait_until};
 
+use super::basics::shipper;
+
 const SOON: Duration = Duration::from_secs(60);
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 const STEPS: &str = "select group_concat(step order by step) from app.steps";
@@ -28,10 +30,6 @@ fn on_primary(cluster: &Cluster, statements: &[&str]) -> Result<String> {
 fn add_step(cluster: &Cluster, step: &str) -> Result<()> {
     let create = "create table if not exists app.steps (step char(1) primary key)";
     on_primary(cluster, &[create, &format!("insert into app.steps (step) values ('{step}')")]).map(drop)
-}
-
-fn shipper(cluster: &Cluster) -> Result<String> {
-    Ok(store_status(cluster)?["shipper"].as_str().context("no shipper")?.to_owned())
 }
 
 fn windows(store: &TestStore, cluster: &Cluster) -> Result<Vec<Value>> {

@@ -48,6 +48,13 @@ async fn expect(client: &mut TlsStream<TcpStream>, bytes: &[u8]) {
     assert_eq!(show(&got), show(bytes));
 }
 
+/// The client's sequence numbers are higher by one, because the client has sent one more packet.
+fn encrypted_response() -> Vec<u8> {
+    let mut said = response(SSL);
+    said[3] = 2;
+    said
+}
+
 async fn env(limits: EndpointLimits) -> (TestEnv, rustls::RootCertStore) {
     let (tls, roots) = certificate();
     (Setup { tls: Some(tls), limits, ..setup() }.run(Route::local(Epoch(1))).await, roots)
@@ -59,10 +66,7 @@ async fn the_database_sees_a_session_without_tls() {
     let db = env.database(Target::Local).await;
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    // The client's sequence numbers are higher by one, because the client has sent one more packet.
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     server.expect(&marked()).await;
     server.send(&packet(2, b"\xfeplugin\0scramble")).await;
     expect(&mut client, &packet(3, b"\xfeplugin\0scramble")).await;
@@ -98,9 +102,7 @@ async fn a_raw_endpoint_reads_only_the_login() {
 
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     server.expect(&marked()).await;
     server.send(&ok(2, 2)).await;
     expect(&mut client, &ok(3, 2)).await;
@@ -117,9 +119,7 @@ async fn no_command_can_pass_as_a_part_of_the_login() {
     let db = env.database(Target::Local).await;
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&[said, packet(1, b"\x11trine\0\0")].concat()).await.unwrap();
+    client.write_all(&[encrypted_response(), packet(1, b"\x11trine\0\0")].concat()).await.unwrap();
     server.expect(&marked()).await;
     server.send(&ok(2, 2)).await;
     server.expect_gone().await;
@@ -144,9 +144,7 @@ async fn an_authentication_can_end_in_an_error() {
     let (mut greeted_only, _server) = greeted(&env, &db).await;
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     server.expect(&marked()).await;
     env.routes.send_replace(n2(2));
     error(&greeted_only.rest().await, 2, 1927, "terminating connection");
@@ -165,9 +163,7 @@ async fn a_session_that_ends_in_the_tls_handshake_ends_with_the_reason() {
     let mut client = encrypted(client, roots).await;
     env.routes.send_replace(n2(2));
     server.expect_gone().await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     let mut rest = vec![];
     within(client.read_to_end(&mut rest)).await.unwrap();
     error(&rest, 3, 1927, "#08S01terminating connection");
@@ -180,9 +176,7 @@ async fn a_full_database_says_so_after_the_greeting_too() {
     let db = env.database(Target::Local).await;
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     server.expect(&marked()).await;
     let no = |sequence| packet(sequence, b"\xff\x10\x04#08004Too many connections");
     server.send(&[packet(2, &[1, 3]), no(3)].concat()).await;
@@ -271,8 +265,6 @@ async fn only_encrypted_clients_come_in_where_it_is_required() {
     );
     let (client, mut server) = greeted(&env, &db).await;
     let mut client = encrypted(client, roots).await;
-    let mut said = response(SSL);
-    said[3] = 2;
-    client.write_all(&said).await.unwrap();
+    client.write_all(&encrypted_response()).await.unwrap();
     server.expect(&marked()).await;
 }
