@@ -102,9 +102,6 @@ impl Client {
 
     /// Returns the status of the cluster. An answer from a node that knows the leader of consensus and the
     /// newest epoch is preferred.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn status(&self) -> Result<Status, ClientError> {
         // A node whose disk hangs still knows the leader, but stays in its epoch.
         let is_current = |status: &Status| {
@@ -114,27 +111,18 @@ impl Client {
     }
 
     /// Says how far the rollout is, and whether `revision` was rolled back.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn rollout(&self, revision: u64) -> Result<crate::RolloutStatus, ClientError> {
         self.get_any(&format!("/v1/rollout?revision={revision}"), QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Returns the events with a number greater than `after`, oldest first. With `wait`, waits a while if
     /// there are none.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn events(&self, after: u64, wait: bool) -> Result<Vec<EventView>, ClientError> {
         self.fetch_events(&format!("/v1/events?after={after}&wait={}", u8::from(wait)), wait).await
     }
 
     /// Returns the events with a number greater than `after` and a time of at least `since_ms` (in
     /// milliseconds since the Unix epoch), oldest first.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn events_since(&self, after: u64, since_ms: u64) -> Result<Vec<EventView>, ClientError> {
         self.fetch_events(&format!("/v1/events?after={after}&since={since_ms}"), false).await
     }
@@ -145,25 +133,16 @@ impl Client {
     }
 
     /// Returns connection strings for the database's clients.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn uris(&self) -> Result<Uris, ClientError> {
         Ok(self.client_access().await?.uris)
     }
 
     /// Like [`uris`](Self::uris), with what a load balancer needs.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn client_access(&self) -> Result<crate::ClientAccess, ClientError> {
         self.get_any("/v1/endpoints", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Returns the cluster's availability in a month. `None`: the present month.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn availability(&self, month: Option<Month>) -> Result<AvailabilityReport, ClientError> {
         let path = match month {
             Some(month) => format!("/v1/availability?month={month}"),
@@ -173,17 +152,11 @@ impl Client {
     }
 
     /// Returns the latest drills that the agents run or have run, oldest first.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn drills(&self) -> Result<Vec<DrillStatus>, ClientError> {
         self.get_any("/v1/drills", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Makes the primary of a volume write or read the rows of a drill.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn drill_rows(
         &self,
         request: trine_protocol::DrillRowsRequest,
@@ -193,43 +166,28 @@ impl Client {
 
     /// Hands a drill that the caller has run to one node, and returns the drill's name. If a node does not
     /// answer, the next one is asked, so the drill may be stored twice.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn record_drill(&self, drill: &FinishedDrill) -> Result<String, ClientError> {
         self.post_to_any("/v1/drills", json_body(drill)?, QUICK_RESPONSE_TIMEOUT).await
     }
 
     /// Asks the first node that answers for a base backup. Returns when the node has accepted the request.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn start_backup(&self, request: &BackupRequest) -> Result<BackupStatus, ClientError> {
         self.post_to_any("/v1/backup", json_body(request)?, RESPONSE_TIMEOUT).await
     }
 
     /// Sends a read replica's report to the first node that answers. Each node needs the report, so use one
     /// client [for each node](Self::for_url).
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn report_replica(&self, report: &ReplicaReport) -> Result<ReplicaInstructions, ClientError> {
         self.post_to_any("/v1/replicas", json_body(report)?, QUICK_RESPONSE_TIMEOUT).await
     }
 
     /// Returns the token that permits a read replica's reports, and nothing else.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn replica_token(&self) -> Result<ReplicaToken, ClientError> {
         self.get_any("/v1/replicas/token", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Makes all nodes examine their databases, and returns the findings. The client asks one node after the
     /// other: if two nodes were asked at once, every database would be examined twice.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn examine(&self) -> Result<Findings, ClientError> {
         let mut tried = Vec::new();
         let mut refused = None;
@@ -247,9 +205,6 @@ impl Client {
 
     /// Makes a node send a test to the target of notifications with this name, or to all targets. If a node
     /// does not answer, the next one is asked, so a test may arrive twice.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn test_notifications(&self, target: Option<&str>) -> Result<NotificationTest, ClientError> {
         // A name can contain any character until the node has checked it.
         let query = target.map(|name| format!("?target={}", percent_encode(name))).unwrap_or_default();
@@ -316,9 +271,6 @@ impl Client {
     }
 
     /// Returns the address of the web console, with a code that logs one person in, once and soon.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn login_link(&self) -> Result<String, ClientError> {
         let link: LoginLink =
             self.post_to_any("/v1/login-link", Bytes::new(), QUICK_RESPONSE_TIMEOUT).await?;

@@ -59,21 +59,12 @@ pub trait Control: NodeHealth {
     async fn new_events(&self, after: u64);
 
     /// Replaces a password or the token.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn rotate_secret(&self, rotation: SecretRotation, actor: Actor) -> Result<Rotated, ApiError>;
 
     /// Returns the nodes' certificates.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn certificates(&self) -> Result<ClusterCertificates, ApiError>;
 
     /// Replaces certificates. Returns when the nodes use them.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn rotate_certificates(
         &self,
         rotation: CertificateRotation,
@@ -230,33 +221,18 @@ pub trait Control: NodeHealth {
     async fn request(&self, request: Request, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Requests a switchover. Returns when the request is accepted.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn switchover(&self, request: SwitchoverRequest, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Requests a rebuild. Returns when the request is accepted.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn rebuild(&self, request: RebuildRequest, actor: Actor) -> Result<Accepted, ApiError>;
 
     /// Says what a switchover would do. Asks each idle session of all nodes what it holds.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn plan_switchover(&self, request: SwitchoverRequest) -> Result<SwitchoverPlan, ApiError>;
 
     /// Counts the sessions of the switchover that ended `epoch`. Asks all nodes, and waits for their moves.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn switchover_moves(&self, epoch: u64) -> Result<SessionMoves, ApiError>;
 
     /// Counts the sessions that have moved and ended. Asks all nodes.
-    ///
-    /// # Errors
-    /// [`ApiError`].
     async fn move_totals(&self) -> Result<MoveTotals, ApiError>;
 
     /// Ends the rebuild, switchover or failover that is under way. Only for callers with the token.

@@ -49,21 +49,12 @@ pub trait DrillSession: Send {
     async fn insert(&mut self, id: i64) -> Result<(), DrillStatementError>;
 
     /// The ids of the rows from 0 to `last`. Other clients can write any number of rows into the table.
-    ///
-    /// # Errors
-    /// [`DrillStatementError`].
     async fn ids(&mut self, last: i64) -> Result<BTreeSet<i64>, DrillStatementError>;
 
     /// The label of the table. `None`: there is no table, or the table has no label.
-    ///
-    /// # Errors
-    /// [`DrillStatementError`].
     async fn label(&mut self) -> Result<Option<String>, DrillStatementError>;
 
     /// Removes the table, and everything else that the drill has created.
-    ///
-    /// # Errors
-    /// [`DrillStatementError`].
     async fn remove_table(&mut self) -> Result<(), DrillStatementError>;
 }
 

@@ -186,9 +186,6 @@ pub enum ProgramError {
 
 impl ConfiguredProgram<'_> {
     /// Runs the program as [`run_program`] does, and returns what it has written to stdout.
-    ///
-    /// # Errors
-    /// [`ProgramError`].
     pub async fn run(self, input: &[u8]) -> Result<String, ProgramError> {
         let (mut command, program) = (Command::new(self.path), self.path.to_owned());
         command.args(self.args).env_clear().envs(self.environment).current_dir("/");

@@ -212,9 +212,6 @@ impl Peers {
     }
 
     /// Like [`Peers::call`], but the request and the answer are JSON texts.
-    ///
-    /// # Errors
-    /// [`CallError`].
     pub async fn call_bytes(
         &self,
         node: &NodeName,

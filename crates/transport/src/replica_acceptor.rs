@@ -64,9 +64,6 @@ pub enum ReplicaAcceptorError {
 
 impl ReplicaAcceptor {
     /// Creates an acceptor with a new certificate. `ca_pem` is the certificate of the cluster's authority.
-    ///
-    /// # Errors
-    /// [`ReplicaAcceptorError`].
     pub fn new(ca_pem: &str) -> Result<Self, ReplicaAcceptorError> {
         let ca = CertificateDer::from_pem_slice(ca_pem.as_bytes()).map_err(CertificateError::NotPem)?;
         let info = CertificateInfo::parse(&ca)?;
@@ -83,9 +80,6 @@ impl ReplicaAcceptor {
     }
 
     /// Makes this acceptor and its clones accept the nodes of these authorities, and no others.
-    ///
-    /// # Errors
-    /// [`ReplicaAcceptorError`].
     pub fn trust(&self, ca_pem: &str) -> Result<(), ReplicaAcceptorError> {
         *self.tls.write() = acceptor(ca_pem, self.shown.clone())?;
         Ok(())

@@ -7,17 +7,11 @@ use crate::{Activity, ApplicationOutcome, ApplicationRequest, EndSessionRequest,
 
 impl Client {
     /// Returns the users and databases.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn applications(&self) -> Result<Applications, ClientError> {
         self.get_any("/v1/applications", RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Returns the sessions and statements of all nodes.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn activity(&self) -> Result<Activity, ClientError> {
         self.get_any("/v1/activity", RESPONSE_TIMEOUT, |_| true).await
     }

@@ -14,9 +14,6 @@ impl Client {
     }
 
     /// Says what a request would do.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn preview(&self, request: &Request) -> Result<Preview, ClientError> {
         self.post_once("/v1/preview", json_body(request)?).await
     }

@@ -5,25 +5,16 @@ use crate::{CertificateRotation, ClusterCertificates, Rotated, SecretRotation};
 
 impl Client {
     /// Replaces a password or the token.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn rotate_secret(&self, request: &SecretRotation) -> Result<Rotated, ClientError> {
         self.post_once("/v1/secrets", json_body(request)?).await
     }
 
     /// Returns the nodes' certificates.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn certificates(&self) -> Result<ClusterCertificates, ClientError> {
         self.get_any("/v1/certificates", RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Replaces certificates. Returns when the nodes use them.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn rotate_certificates(&self, request: &CertificateRotation) -> Result<Rotated, ClientError> {
         self.post_once("/v1/certificates", json_body(request)?).await
     }

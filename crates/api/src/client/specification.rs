@@ -5,9 +5,6 @@ use crate::{SettingsPlan, SettingsRequest, SpecificationView};
 
 impl Client {
     /// Returns the settings of the cluster, and their history.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn specification(&self) -> Result<SpecificationView, ClientError> {
         self.get_any("/v1/specification", RESPONSE_TIMEOUT, |_| true).await
     }

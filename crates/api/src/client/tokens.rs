@@ -5,9 +5,6 @@ use crate::{ChangedToken, TokenList, TokenRequest};
 
 impl Client {
     /// Lists the named tokens.
-    ///
-    /// # Errors
-    /// [`ClientError`].
     pub async fn tokens(&self) -> Result<TokenList, ClientError> {
         self.get_any("/v1/tokens", QUICK_RESPONSE_TIMEOUT, |_| true).await
     }

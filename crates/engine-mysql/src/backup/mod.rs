@@ -226,7 +226,7 @@ impl BackupSource for MysqlBackups {
         let request = LogRequest { data: logs, process, format, history: history.clone(), from, to, end };
         let reader = self.reader.clone();
         let read = blocking(move || reader.lock().read(&request)).await;
-        let found = read.map_err(EngineError::io("read the binary log in", self.mysql.paths.logs()))?;
+        let found = read.map_err(EngineError::io("read the binlog in", self.mysql.paths.logs()))?;
         self.check_not_diverged(&mut session).await?;
         self.return_session(process, session);
         if let Some(last) = found.last_with_foreign_events {
