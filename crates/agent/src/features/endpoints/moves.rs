@@ -18,7 +18,6 @@ use super::calls::{
     ANSWER_TIMEOUT, EndingSession, PREPARE_TIMEOUT, SessionCall, ask, ask_all, members, pause_own_sessions,
 };
 use super::routes::{coordinates_moves, wire};
-use crate::shared::FullReport;
 
 /// How long a survey may take, and how long a count waits for the last moves.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,7 +27,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How long sessions may take before that to log in at the successor. The controller allows a request this
-/// time, unless it runs an older version.
+/// time.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// How long a primary whose agent stops waits for open transactions.
@@ -68,12 +67,7 @@ async fn drain(node: &Context, epoch: Epoch, is_switchover: bool, limit: Duratio
     let asked = if coordinates_moves(node) { all.as_slice() } else { &[] };
     let (told, _) = ask_all::<()>(node, asked, &announce, ANSWER_TIMEOUT).await;
     let is_urgent = !is_switchover || node.state().is_slow(node.me());
-    let is_current = |of: &FullReport| of.status.agent_version.as_deref() == Some(env!("CARGO_PKG_VERSION"));
-    if !is_urgent
-        && wire(node) == WireProtocol::Postgres
-        && node.state().request.is_some()
-        && node.cluster_view.borrow().reports.values().all(is_current)
-    {
+    if !is_urgent && wire(node) == WireProtocol::Postgres && node.state().request.is_some() {
         ask_all::<()>(node, &told, &SessionCall::LogInAhead(epoch), LOGIN_TIMEOUT).await;
     }
     let patience = if is_urgent { PREPARE_TIMEOUT } else { RELEASE_TIMEOUT };
