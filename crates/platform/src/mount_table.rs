@@ -6,8 +6,10 @@ use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
 /// A mount, as listed in `/proc/self/mountinfo`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct MountEntry {
+    /// The major number of the device. Two mounts of one file system have the same two numbers.
+    pub major: u32,
     /// The minor number of the device. For a FUSE mount, this is also the number of its connection in the
     /// kernel.
     pub minor: u32,
@@ -15,6 +17,8 @@ pub struct MountEntry {
     pub at: PathBuf,
     /// The file system's type.
     pub kind: String,
+    /// The device, or whatever else the file system takes as its source.
+    pub source: String,
 }
 
 /// All mounts, the oldest first. Touches none of them, so a dead one delays nothing.
@@ -28,10 +32,11 @@ pub fn mount_table() -> Vec<MountEntry> {
 fn parse_entry(line: &[u8]) -> Option<MountEntry> {
     let mut fields = line.split(|b| *b == b' ');
     let device = std::str::from_utf8(fields.nth(2)?).ok()?;
-    let minor = device.split_once(':')?.1.parse().ok()?;
+    let (major, minor) = device.split_once(':')?;
+    let (major, minor) = (major.parse().ok()?, minor.parse().ok()?);
     let at = PathBuf::from(OsString::from_vec(unescaped(fields.nth(1)?)));
-    let kind = fields.skip_while(|field| *field != b"-").nth(1)?;
-    Some(MountEntry { minor, at, kind: String::from_utf8_lossy(kind).into_owned() })
+    let mut rest = fields.skip_while(|field| *field != b"-").map(|f| String::from_utf8_lossy(f).into_owned());
+    Some(MountEntry { major, minor, at, kind: rest.nth(1)?, source: rest.next()? })
 }
 
 /// Decodes a path. Spaces, tabs, newlines and backslashes are written as three octal digits.
@@ -60,7 +65,13 @@ mod tests {
     fn rows_are_read() {
         let line =
             br"61 26 0:52 / /data/a\040b\134c rw,nosuid,noatime shared:4 - fuse.trine trine rw,user_id=0";
-        let expected = MountEntry { minor: 52, at: PathBuf::from(r"/data/a b\c"), kind: "fuse.trine".into() };
+        let expected = MountEntry {
+            major: 0,
+            minor: 52,
+            at: PathBuf::from(r"/data/a b\c"),
+            kind: "fuse.trine".into(),
+            source: "trine".into(),
+        };
         assert_eq!(parse_entry(line), Some(expected));
         let plain = parse_entry(b"26 1 8:1 / / rw - ext4 /dev/sda rw").unwrap();
         assert_eq!((plain.minor, plain.kind.as_str()), (1, "ext4"));

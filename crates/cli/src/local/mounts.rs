@@ -43,7 +43,8 @@ mod tests {
             ("/c/n1/disk", "ext4"),
             ("/c/n1", "fuse"),
         ];
-        let table = table.map(|(at, kind)| MountEntry { minor: 0, at: at.into(), kind: kind.into() });
+        let table =
+            table.map(|(at, kind)| MountEntry { at: at.into(), kind: kind.into(), ..Default::default() });
         let found = mounts_below(Path::new("/c/n1"), table.into());
         assert_eq!(found, [PathBuf::from("/c/n1/a b"), PathBuf::from("/c/n1/data")]);
         assert!(unmount_all(Path::new("/nowhere")).is_ok());

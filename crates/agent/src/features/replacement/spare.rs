@@ -69,7 +69,7 @@ impl Demands {
         let unusable = |e: std::io::Error| format!("can't be used: {}", strip_os_error_codes(&e.to_string()));
         let real = fs::canonicalize(directory).map_err(unusable)?;
         let mut both = FileSystem::of(&real).into_iter().zip(&self.old_file_system);
-        if real == self.old || both.any(|(new, old)| new.number == old.number) {
+        if real == self.old || both.any(|(new, old)| new.number() == old.number()) {
             return Err("is on the volume that is to be replaced".to_owned());
         }
         for entry in fs::read_dir(&real).map_err(unusable)? {
