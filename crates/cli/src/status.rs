@@ -361,8 +361,9 @@ mod tests {
                 "staleness_seconds": 123.45, "connections": 1000, "cpu_percent": 100, "weight": 0,
                 "managed": true, "problem": "its data is too old"}],
             "autoscaling": {"metric": "cpu", "target": 70, "value": 91.2, "min": 0, "max": 15, "desired": 2},
-            "alarms": ["n3 has not been heard of for 1234 seconds, and the two others hold all of the data \
-                between them"]
+            "alarms": [],
+            "troubles": [{"id": "node-down/n3", "severity": "warning", "since_ms": 1, "alarm_since_ms": 2,
+                "text": "n3 has not been heard of for 1234 seconds, and the two others hold all of the data"}]
         }))
         .unwrap()
     }

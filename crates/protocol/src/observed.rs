@@ -1,4 +1,4 @@
-//! What the leader of consensus knows about the nodes: the input of the controller and of the trouble monitor.
+//! What the leader of consensus knows about the nodes: the input of the controller and the trouble monitor.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -33,8 +33,8 @@ pub(crate) async fn watch_disks(node: Arc<Failover>) {
                 Err(problem) => node.disks.missing.send_replace(Some(Arc::new(problem))),
             };
         } else if is_flat && node.state().level >= FeatureLevel::OLDEST_SUPPORTED {
-            // No version that needs the flat layout can run here any more. An obstacle is reported when a copy
-            // is needed.
+            // No version that needs the flat layout can run here any more. An obstacle is reported when a
+            // copy is needed.
             is_flat = false;
             let _ =
                 Blocking::Threads.run(move || NodeDisk::of(&config, DiskRole::Data).order_nesting()).await;

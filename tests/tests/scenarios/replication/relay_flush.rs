@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use rustix::process::Signal;
-use trine_tests::cluster::TestDatabase;
+use trine_tests::cluster::{TestDatabase, trine_binary};
 use trine_tests::disks::DiskKind;
 use trine_tests::mariadb::NodeSession;
 use trine_tests::namespace::run;

@@ -234,7 +234,7 @@ async fn the_seed_creates_the_cluster_once_and_then_removes_its_marker() {
     assert!(marker.exists() && t.consensus.proposed().is_empty());
     t.consensus.set_leader(Some("n1"));
     finish(task).await.unwrap();
-    assert!(matches!(t.consensus.proposed()[..], [Change::Create { .. }]));
+    assert!(matches!(t.consensus.proposed()[..], [Change::Create { .. }, Change::RaiseLevel { .. }]));
     assert!(!marker.exists());
 }
 

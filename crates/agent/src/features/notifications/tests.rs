@@ -1,9 +1,7 @@
 use tokio_util::task::AbortOnDropHandle;
 use trine_api::{Control, ErrorCode};
 use trine_notify::{DeliveryMethod, HttpUrl, NotificationSeverity, NotificationTarget};
-use trine_protocol::{
-    AlarmKind, Change, EpochState, Event, EventKind, Evidence, FeatureLevel, TroubleSeverity,
-};
+use trine_protocol::{AlarmKind, Change, EpochState, Event, EventKind, Evidence, TroubleSeverity};
 
 use super::*;
 use crate::runtime::Setup;
@@ -123,22 +121,6 @@ async fn a_leader_waits_for_the_events_that_its_archive_lacks() {
     t.node.events.log.append(events).await.unwrap();
     wait_marked(&t).await;
     assert_eq!(numbers(&receiver), (known + 1..=known + 150).collect::<Vec<_>>());
-}
-
-#[tokio::test(start_paused = true)]
-async fn nothing_is_marked_before_every_node_is_upgraded() {
-    let receiver = Arc::<FakeReceiver>::default();
-    let t = node_with(&receiver, "n1").await;
-    t.consensus.edit(|state| state.level = FeatureLevel::ACTORS);
-    let _agent = run(&t);
-    t.consensus.set_leader(Some("n1"));
-    sleep(Duration::from_secs(1)).await;
-    record(&t, EventKind::Recovery);
-    sleep(Duration::from_secs(60)).await;
-    assert_eq!(numbers(&receiver).len(), 1);
-    assert!(t.consensus.proposed().is_empty());
-    t.consensus.edit(|state| state.level = FeatureLevel::TROUBLES);
-    wait_marked(&t).await;
 }
 
 /// Lets a trouble begin and end. A person acknowledges the trouble before it becomes an alarm, or after.

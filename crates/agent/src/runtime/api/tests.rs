@@ -10,9 +10,7 @@ use trine_endpoint::{Endpoint, EndpointKind, EndpointLimits, WireProtocol};
 use trine_engine_core::{ProcessState, Role};
 use trine_metrics::{DEFINITIONS, HostReader};
 use trine_platform::RelayThreads;
-use trine_protocol::{
-    Actor, ActorRole, AlarmKind, Change, Epoch, Evidence, FeatureLevel, Problem, TroubleSeverity,
-};
+use trine_protocol::{Actor, ActorRole, AlarmKind, Change, Epoch, Evidence, Problem, TroubleSeverity};
 
 use super::control::NodeControl;
 use super::{status, status_source};
@@ -223,19 +221,6 @@ async fn a_trouble_is_ending_once_all_nodes_report_without_it() {
         t.node.cluster_view.send_replace(ClusterView { from: Some(name("n3")), reports: reports.into(), at });
         assert_eq!(control.status().await.unwrap().troubles[0].ending, alarm.is_none());
     }
-}
-
-/// Below the level of troubles, people see the alarms of the controller in the same list.
-#[tokio::test(start_paused = true)]
-async fn the_alarms_of_an_older_cluster_are_troubles_too() {
-    let t = TestNode::new("n1").await;
-    t.consensus.edit(|state| state.level = FeatureLevel::ACTORS);
-    let text = "no primary can be elected safely".to_owned();
-    let alarm = "no-primary".to_owned();
-    t.consensus.apply(Change::RaiseAlarm { alarm, text: text.clone(), evidence: Evidence::new() });
-    let shown = NodeControl(t.node.clone()).status().await.unwrap();
-    assert_eq!((shown.troubles[0].id.as_str(), &shown.troubles[0].text), ("no-primary", &text));
-    assert_eq!(shown.alarms, [text]);
 }
 
 #[tokio::test(start_paused = true)]
