@@ -223,7 +223,7 @@ fn upgrade(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Res
     let refusal = local(cluster, &new, &["upgrade", "--yes"]).err().context("a rolling upgrade")?;
     ensure!(format!("{refusal:#}").contains(STEPS), "{refusal:#}");
     cluster.kill_nodes(&[&standby])?;
-    cluster.install(&standby, None);
+    cluster.install(&standby, Some(&new));
     let ended = cluster.run_agent(&standby)?;
     let said = cluster.node(&standby).agent_log() + &String::from_utf8_lossy(&ended.stderr);
     ensure!(ended.status.code() == Some(3) && said.contains(STEPS), "{ended:?}");
@@ -280,7 +280,8 @@ fn postgres_and_its_store_are_upgraded_node_by_node() -> Result<()> {
 fn a_setting_is_refused_beside_a_release_that_does_not_know_it() -> Result<()> {
     scenario("upgrade-setting", &created_by(LATEST)?, |s| {
         let (cluster, new) = (&s.cluster, trine_binary()?);
-        let set = |how| local(cluster, &new, &["set", "engine.disposable_tables=[\"cache\"]", how]);
+        let set =
+            |how| local(cluster, &new, &["set", "engine.disposable_tables=[\"app.public.cache\"]", how]);
         let upgrade = |node: &str| {
             cluster.kill_nodes(&[node])?;
             start(cluster, node, &new)?;
