@@ -141,7 +141,8 @@ impl Server {
     pub async fn at(url: &str, bin_dir: Option<&Path>) -> Result<Self, MoveInError> {
         let mut this = Self::unchecked(url, bin_dir)?;
         let mut session = this.open(None).await.map_err(|error| {
-            let usual = "check the address and the password, which can be in PGPASSWORD or MYSQL_PWD";
+            let usual = "check the address and the password, which can be in PGPASSWORD or MYSQL_PWD, in \
+                         ~/.pgpass, or under [client] in ~/.my.cnf itself";
             if error.hint.is_some() { error } else { error.hint(usual) }
         })?;
         if session.row("select version()").await?.text(0).contains("MariaDB") {

@@ -1,16 +1,39 @@
 //! Logs in to MariaDB or MySQL. The URL's parameters are the options of their clients.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use mysql_async::{ClientIdentity, Conn, Error, OptsBuilder, SslOpts};
 
-use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, is_loopback, section, wrong_url};
+use super::{CONNECT_TIMEOUT, decoded, home_file, in_time, is_loopback, wrong_url};
 use crate::error::{MoveInError, MoveResult};
+
+/// The options that an option file has for all clients. A later one replaces an earlier one.
+fn client_options(file: &Path) -> Vec<(String, String)> {
+    let is_read = |title: &str| ["client", "client-mariadb"].contains(&&*title.to_lowercase());
+    let groups = trine_platform::ini_sections(file).into_iter().filter(|(title, _)| is_read(title));
+    groups.flat_map(|(_, options)| options).map(|(key, value)| (key, option_value(&value))).collect()
+}
+
+/// A value without its comment, its quotes and its escapes.
+fn option_value(text: &str) -> String {
+    let quote = text.chars().next().filter(|first| matches!(first, '"' | '\''));
+    let (mut value, mut rest) = (String::new(), text.chars().skip(usize::from(quote.is_some())));
+    while let Some(next) = rest.next().filter(|next| *next != quote.unwrap_or('#')) {
+        match (next == '\\').then(|| rest.next()).flatten() {
+            None => value.push(next),
+            Some('s') => value.push(' '),
+            Some('t') => value.push('\t'),
+            Some(escaped @ ('\\' | '"' | '\'')) => value.push(escaped),
+            Some(other) => value.extend([next, other]),
+        }
+    }
+    if quote.is_some() { value } else { value.trim_end().to_owned() }
+}
 
 pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Conn> {
     let url = url::Url::parse(url).map_err(|_| wrong_url())?;
-    let stored = if password.is_none() { section(&home_file(".my.cnf"), "client") } else { Vec::new() };
+    let stored = if password.is_none() { client_options(&home_file(".my.cnf")) } else { Vec::new() };
     let given = stored.into_iter().filter(|(key, _)| key != "socket").chain(url.query_pairs().into_owned());
     let all: BTreeMap<String, String> =
         given.map(|(key, value)| (key.replace(['-', '_'], ""), value)).collect();
@@ -58,4 +81,16 @@ pub(super) async fn connect(url: &str, password: Option<&str>) -> MoveResult<Con
         }
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn an_option_file_is_read_as_the_clients_read_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = ["[client]", "a=\"x#y\" # prod", "b=x #y", "[mysqld]", "c=1", "[Client]", r"d=x\\y\sz\q"];
+        std::fs::write(&file, lines.join("\n")).unwrap();
+        let expected = [("a", "x#y"), ("b", "x"), ("d", r"x\y z\q")].map(|(k, v)| (k.into(), v.into()));
+        assert_eq!(super::client_options(file.path()), expected);
+    }
 }
