@@ -247,7 +247,7 @@ pub(super) fn parse_target(text: &str) -> Result<RestoreTarget, String> {
         return Ok(RestoreTarget::Offset(offset));
     }
     let forms = "this form is not known: use latest, a time (2026-12-01T14:30:05, or '10 minutes ago'), an \
-                 LSN (16/B374D848), a position (position:3:57), or name:BACKUP";
+                 LSN (16/B374D848), a position (position:3:57), name:BACKUP, or event:NUMBER";
     let time = parse_time(text, &jiff::ZonedDateTime::now()).ok_or(forms)??;
     if time > Timestamp::now() {
         return Err(format!("{time:.0} is in the future: check the time zone, or use latest"));
