@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use trine_api::NodeStatus;
 use trine_platform::Clock;
 use trine_protocol::{
-    ClusterState, FeatureLevel, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem, Readiness,
-    ReplacementReports, RolloutReport, ServiceReport, next_step,
+    AlarmKind, ClusterState, FeatureLevel, Moment, NextStep, NodeName, NodeReport, ProbedDisks, Problem,
+    Readiness, ReplacementReports, RolloutReport, ServiceReport, next_step,
 };
 
 use super::own_proof::ProofRecord;
@@ -52,6 +52,16 @@ pub(crate) struct FullReport {
     /// `None`: the node runs 0.3.0, which keeps no proof of its copy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) comparisons: Option<ComparisonReport>,
+}
+
+impl FullReport {
+    /// The problems of the node. Those of an unsupported release can't be read.
+    pub(crate) fn known_problems(&self) -> Vec<Problem> {
+        if !self.status.is_unsupported() {
+            return self.problems.clone();
+        }
+        vec![Problem::new(AlarmKind::OldRelease, "it runs a release of trine before 0.3.0")]
+    }
 }
 
 /// The reports that the controller has. Each node gets them as the answer to its own report.

@@ -93,7 +93,7 @@ impl ReportStore {
 
     pub(crate) fn problems(&self) -> BTreeMap<NodeName, Vec<Problem>> {
         let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        reports.iter().map(|(n, (a, _))| (n.clone(), a.problems.clone())).collect()
+        reports.iter().map(|(n, (a, _))| (n.clone(), a.known_problems())).collect()
     }
 
     /// Removes all reports. Called when this node no longer runs the controller.

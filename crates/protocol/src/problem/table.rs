@@ -142,5 +142,7 @@ table! {
         "Fix the problem that the message names, or roll back with `trine settings --revert`."
     DnsUpdate "dns-update-fails" Cluster Warning 60 degrades: "Check the external DNS server and the key."
     Notifications "notifications-waiting" Cluster Warning 60: "Check the target with `trine notify test`."
+    OldRelease "old-release" Node Warning 0 degrades:
+        "Install the version of trine that the other nodes run on NODE, and restart its agent."
     Other "other" Pair Warning 60: "Read the log of the node that the message names."
 }

@@ -16,7 +16,7 @@ use trine_tests::scenario::{Writer, wait_event};
 use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::volume::redis_scenario;
 use trine_tests::writer::WriterOptions;
-use trine_tests::{Cluster, Options, checks, scenario};
+use trine_tests::{Cluster, Options, checks, scenario, wait_until};
 use trine_volume::{DirectoryStorage, Volume, VolumeSettings};
 
 /// The release without feature levels. All of its nodes stop for an upgrade.
@@ -237,9 +237,11 @@ fn upgrade(cluster: &Cluster, from: &str, write: impl Fn() -> Result<()>) -> Res
     write()?;
     wait_newest_level(cluster)?;
     if from == FOURTH {
-        // A forgotten node does not stop the others.
+        // A forgotten node does not stop the others, and is named.
         start(cluster, &standby, &old)?;
-        cluster.wait_healthy()?;
+        let is_named = || Ok(local(cluster, &new, &["alarms"])?.contains(&format!("old-release/{standby}")));
+        wait_until("the alarm", WITHIN, is_named)?;
+        write()?;
         return restart(&standby, &new);
     }
     start(cluster, &standby, &new)?;

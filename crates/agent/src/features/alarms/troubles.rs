@@ -11,7 +11,7 @@ use crate::shared::{ClusterView, Core, accepted, propose, read_state};
 pub(crate) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<TroubleView> {
     let recent = || state.members.keys().filter_map(|n| Some((n.clone(), cluster_view.reports.get(n)?)));
     let fresh = recent().map(|(name, full)| (name, &full.report)).collect();
-    let problems = recent().map(|(name, full)| (name, full.problems.clone())).collect();
+    let problems = recent().map(|(name, full)| (name, full.known_problems())).collect();
     let ending = state.ending(&fresh, &problems);
     let mut shown: Vec<TroubleView> =
         state.troubles.iter().map(|(id, trouble)| view(id, trouble, ending.contains(id))).collect();
