@@ -84,7 +84,6 @@ fn rows_lost_in_a_power_cut(cluster: &Cluster, keeps_floors: bool) -> Result<usi
     // Now and then, a file ends within an event, with zeros, or with a hole and a block that was written.
     let torn = [1, 0, 0, 0, 30, 1, 0, 0, 0, 200, 0, 0, 0, 0, 0, 0, 0, 0, 0, 7];
     let holed = [&[0; 4096][..], &torn].concat();
-    // In a mixed cluster, n3 runs a release that can't read a file with a hole.
     for (node, tail) in [("n2", &holed[..]), ("n3", &torn[..])] {
         let last = relay_files(cluster, node)?.pop_last().context("no relay log")?;
         let bytes = fs::read(&last)?;
