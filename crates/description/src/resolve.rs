@@ -91,7 +91,7 @@ impl DatabaseDescription {
                 Program { path: image.into(), args: words }
             }
             (None, Some(command)) => program(&fill(command), &self.args)?,
-            (None, None) => return Err(EngineError::Config("database.command is not set".into())),
+            (None, None) => return Err(EngineError::config("database.command is not set")),
         };
         Ok(DatabaseSpec {
             program: main,
@@ -177,9 +177,10 @@ impl DatabaseDescription {
     /// Adds to an error about a preset's user that the preset's package creates this user.
     fn with_package(&self, error: EngineError) -> EngineError {
         match (error, &self.package) {
-            (EngineError::Config(text), Some(package)) if self.user.is_none() => {
-                EngineError::Config(format!("{text}, or install the package {package}, which creates it"))
-            }
+            (EngineError::Config(bad), Some(package)) if self.user.is_none() => EngineError::config(format!(
+                "{}, or install the package {package}, which creates it",
+                bad.why
+            )),
             (error, _) => error,
         }
     }
@@ -196,10 +197,9 @@ impl DatabaseDescription {
         if plain || !texts.any(|t| t.contains(Placeholder::Password)) {
             return Ok(());
         }
-        Err(EngineError::Config(
+        Err(EngineError::config(
             "app_password in secrets.toml is written into the database's files: use only a-z, A-Z, 0-9, '-', \
-             '_', '.' and '~' in it"
-                .into(),
+             '_', '.' and '~' in it",
         ))
     }
 
@@ -252,7 +252,7 @@ fn short_enough(path: PathBuf) -> Result<PathBuf, EngineError> {
     if path.as_os_str().len() <= SOCKET_LIMIT {
         return Ok(path);
     }
-    Err(EngineError::Config(format!(
+    Err(EngineError::config(format!(
         "database.listen: the path of the unix socket, {}, is longer than {SOCKET_LIMIT} bytes: use a \
          shorter one",
         path.display()

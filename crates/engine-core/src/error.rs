@@ -13,8 +13,8 @@ use crate::{CopyId, NewestKnown, Role};
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
     /// A setting can't be used.
-    #[error("{0}")]
-    Config(String),
+    #[error("{}", .0.why)]
+    Config(BadSetting),
     /// The database's programs were not found.
     #[error("{0}")]
     NoBinaries(String),
@@ -251,7 +251,34 @@ fn cause_in(log: &str) -> String {
     if lines.is_empty() { lines } else { format!(": {lines}") }
 }
 
+/// A setting that can't be used.
+#[derive(Debug)]
+pub struct BadSetting {
+    /// The whole message.
+    pub why: String,
+    /// The name in `engine.parameters` or the entry of `engine.hba`, if one of them is at fault.
+    pub setting: Option<String>,
+    /// What the database says to the name.
+    pub name: SettingName,
+}
+
+/// Whether a database knows the name of a parameter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SettingName {
+    /// The name is not the reason for the refusal.
+    Accepted,
+    /// Another version or a plugin may know the name.
+    Unknown,
+    /// The name is close to one that the database knows.
+    Misspelt,
+}
+
 impl EngineError {
+    /// A setting can't be used, for this reason.
+    pub fn config(why: impl Into<String>) -> Self {
+        Self::Config(BadSetting { why: why.into(), setting: None, name: SettingName::Accepted })
+    }
+
     /// For `map_err`: a file operation on `path` failed.
     pub fn io(action: &'static str, path: impl Into<PathBuf>) -> impl FnOnce(io::Error) -> Self {
         let path = path.into();

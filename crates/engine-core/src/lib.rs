@@ -53,7 +53,7 @@ pub use engine::{
     Observation, OptionalParts, Passwords, Replication, ServerParameters, SwitchoverChecks, SyncBarrier,
     Verifier,
 };
-pub use error::{EngineError, copy_state_after};
+pub use error::{BadSetting, EngineError, SettingName, copy_state_after};
 pub use fetched_backup::FetchedBackup;
 pub use finding::{Finding, MisplacedAccounts, Severity};
 pub use history::{EpochHistory, Fork};

@@ -149,7 +149,7 @@ impl Mysql {
             }
             (_, Dialect::MySql) => ("xa_recover_admin", "may list prepared XA transactions"),
             (_, Dialect::MariaDb) => {
-                return Err(EngineError::Config("on MariaDB, each user may run xa recover".into()));
+                return Err(EngineError::config("on MariaDB, each user may run xa recover"));
             }
         };
         let mut session = self.log_in_as(ADMIN).await?;

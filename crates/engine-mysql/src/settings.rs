@@ -6,6 +6,7 @@ use std::fmt::Write as _;
 
 use trine_engine_core::EngineError;
 use trine_engine_core::common::parameters::Parameters;
+use trine_engine_core::common::parameters::refusal;
 
 use super::config::MysqlConfig;
 use super::dialect::Dialect;
@@ -70,11 +71,7 @@ pub(super) fn value_of<'a>(parameters: &'a BTreeMap<String, String>, name: &str)
 /// Checks the user's settings. Each refusal names the setting, the value and the reason.
 pub(super) fn check(dialect: Dialect, parameters: &BTreeMap<String, String>) -> Result<(), EngineError> {
     for (key, value) in parameters {
-        if let Err(why) = check_one(dialect.settings(), key, value) {
-            return Err(EngineError::Config(format!(
-                "engine.parameters: {key} = {value:?} can't be used: {why}"
-            )));
-        }
+        check_one(dialect.settings(), key, value).map_err(|why| refusal(key, value, &why))?;
     }
     Ok(())
 }

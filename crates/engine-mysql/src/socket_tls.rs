@@ -37,7 +37,7 @@ fn generate() -> Result<[String; 3], rcgen::Error> {
 impl Mysql {
     /// Writes new certificates for a start of the database, and returns the arguments that name them.
     pub(crate) fn make_socket_certificate(&self) -> Result<Vec<String>, EngineError> {
-        let texts = generate().map_err(|e| EngineError::Config(format!("can't make a certificate: {e}")))?;
+        let texts = generate().map_err(|e| EngineError::config(format!("can't make a certificate: {e}")))?;
         let write = |(name, text): (&&str, String)| {
             let path = self.paths.sockets.join(name);
             self.account.write_without_sync(&path, text.as_bytes())?;

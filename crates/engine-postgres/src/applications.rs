@@ -105,14 +105,14 @@ impl Postgres {
         right: UserRight,
     ) -> Result<Vec<String>, EngineError> {
         if right != UserRight::ChangeData {
-            return Err(EngineError::Config("on PostgreSQL, each user can read pg_prepared_xacts".into()));
+            return Err(EngineError::config("on PostgreSQL, each user can read pg_prepared_xacts"));
         }
         for database in databases {
             let session = self.changing_session(database).await?;
             let rows = session.client.query(WITHOUT_IDENTITY, &[]).await.map_err(EngineError::sql(ACTION))?;
             let tables: Vec<&str> = rows.iter().map(|row| row.get(0)).collect();
             if !tables.is_empty() {
-                return Err(EngineError::Config(format!(
+                return Err(EngineError::config(format!(
                     "a publication would make updates and deletes fail in {} of {database}: give each a \
                      primary key, or run `alter table … replica identity full`",
                     tables.join(", ")
@@ -193,7 +193,7 @@ impl Postgres {
         let places = session.client.query(DEPENDENCIES, &[&name]).await.map_err(EngineError::sql(ACTION))?;
         // Objects are not handed to another role: a function could then run with the rights of that role.
         if let Some(place) = places.iter().find(|place| place.get(1)) {
-            return Err(EngineError::Config(format!(
+            return Err(EngineError::config(format!(
                 "{name} owns objects in the database {}: drop them first. Temporary tables end with their \
                  sessions",
                 place.get::<_, &str>(0)

@@ -55,7 +55,7 @@ impl PgBinaries {
     /// The programs for an upgrade from the version `old` to `to`, or else to the newest known one.
     pub(super) fn newer(bin_dir: Option<&Path>, old: u32, to: Option<u32>) -> Result<Self, EngineError> {
         if let Some(to) = to.filter(|to| *to <= old) {
-            return Err(EngineError::Config(format!("PostgreSQL {old} runs, so {to} is no upgrade")));
+            return Err(EngineError::config(format!("PostgreSQL {old} runs, so {to} is no upgrade")));
         }
         let mut all = Self::all(bin_dir.map(Self::at).transpose()?).into_iter();
         all.find(|new| new.major > old && to.is_none_or(|to| to == new.major)).ok_or_else(|| {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use trine_engine_core::common::parameters::refusal;
 use trine_engine_core::common::quoting::postgres::conninfo_value;
 use trine_engine_core::{EngineError, SyncSetting, Upstream};
 
@@ -106,11 +107,7 @@ pub(super) fn is_supported(key: &str, major: u32) -> bool {
 /// Checks the user's settings. Each refusal names the setting, the value and the reason.
 pub(super) fn check(parameters: &BTreeMap<String, String>) -> Result<(), EngineError> {
     for (key, value) in parameters {
-        if let Err(why) = check_one(key, value) {
-            return Err(EngineError::Config(format!(
-                "engine.parameters: {key} = {value:?} can't be used: {why}"
-            )));
-        }
+        check_one(key, value).map_err(|why| refusal(key, value, &why))?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! The rules for connections: the agent, the endpoints through the unix socket, administrators on this
 //! machine, and the other nodes with their certificates may connect.
 
-use trine_engine_core::EngineError;
+use trine_engine_core::{BadSetting, EngineError, SettingName};
 
 use crate::host_rules::{HostRule, split_fields};
 
@@ -12,8 +12,10 @@ const METHODS: [&str; 8] = ["scram-sha-256", "md5", "password", "ldap", "pam", "
 /// Checks the user's lines.
 pub(super) fn check(lines: &[String]) -> Result<(), EngineError> {
     for line in lines {
-        check_line(line)
-            .map_err(|why| EngineError::Config(format!("engine.hba: {line:?} can't be used: {why}")))?;
+        check_line(line).map_err(|why| {
+            let why = format!("engine.hba: {line:?} can't be used: {why}");
+            EngineError::Config(BadSetting { why, setting: Some(line.clone()), name: SettingName::Accepted })
+        })?;
     }
     Ok(())
 }

@@ -107,7 +107,7 @@ fn open(
             Ok(Arc::new(MysqlEngine::open(mysql, clock)?))
         }
         EngineKind::Volume => {
-            let missing = || EngineError::Config("no [database] and no preset is set".to_owned());
+            let missing = || EngineError::config("no [database] and no preset is set");
             // Check programs, the user and paths before anything else.
             let spec = database_spec(config, secrets)?.ok_or_else(missing)?;
             let is_lazy = CloneFolder::of_node(&config.dir).exists();
@@ -142,7 +142,7 @@ fn check_server_ids(config: &Config) -> Result<(), EngineError> {
                 "the nodes {other} and {} would have the same server_id: rename one of them",
                 member.name
             );
-            return Err(EngineError::Config(why));
+            return Err(EngineError::config(why));
         }
     }
     Ok(())

@@ -7,9 +7,8 @@ use std::{fs, io};
 use tempfile::TempDir;
 use trine_config::typed::shorten;
 use trine_config::{Config, EngineKind};
-use trine_engine_core::EngineError;
-use trine_engine_core::common::misspelling::DID_YOU_MEAN;
 use trine_engine_core::common::safe_fs;
+use trine_engine_core::{EngineError, SettingName};
 use trine_engine_postgres::missing_libraries;
 use trine_platform::BootClock;
 
@@ -91,14 +90,18 @@ pub(super) async fn refusals(config: &Config, node: Option<&Path>) -> Vec<Refusa
         };
         let Err(error) = validated.await else { break };
         let message = error.chain();
-        let setting = remove_refused(&mut config, &message);
-        let says = |words| message.contains(words);
+        let setting = match &error {
+            EngineError::Config(bad) => bad.setting.clone().filter(|refused| remove(&mut config, refused)),
+            _ => None,
+        };
         let cause = match error {
-            EngineError::Config(_) if says(DID_YOU_MEAN) || (!is_open && setting.is_some()) => Cause::Certain,
-            EngineError::Config(_) if says("unknown variable") || says("unrecognized conf") => {
-                Cause::UnknownName
-            }
-            EngineError::Config(_) if is_open => Cause::Value,
+            EngineError::Config(bad) => match bad.name {
+                SettingName::Misspelt => Cause::Certain,
+                SettingName::Unknown => Cause::UnknownName,
+                SettingName::Accepted if is_open => Cause::Value,
+                SettingName::Accepted if setting.is_some() => Cause::Certain,
+                SettingName::Accepted => Cause::Machine,
+            },
             EngineError::UnknownVersion { .. } => Cause::Certain,
             EngineError::StartRefused { .. } => Cause::NotTried,
             _ => Cause::Machine,
@@ -112,13 +115,11 @@ pub(super) async fn refusals(config: &Config, node: Option<&Path>) -> Vec<Refusa
     all
 }
 
-fn remove_refused(config: &mut Config, message: &str) -> Option<String> {
+/// Returns whether the configuration had this parameter or entry of `engine.hba`.
+fn remove(config: &mut Config, setting: &str) -> bool {
     let engine = &mut config.engine;
-    if let Some(at) = engine.hba.iter().position(|rule| message.contains(&format!("engine.hba: {rule:?}"))) {
-        return Some(engine.hba.remove(at));
-    }
-    let (name, _) = message.split_once("engine.parameters: ")?.1.split_once(" = ")?;
-    engine.parameters.remove(name).map(|_| name.to_owned())
+    engine.hba.extract_if(.., |rule| rule == setting).count() > 0
+        || engine.parameters.remove(setting).is_some()
 }
 
 /// A folder with the files from which an engine learns the version and the permanent settings of the data.

@@ -30,7 +30,7 @@ impl Account {
                 return Ok(Self { name: "the agent's user".into(), uid, gid, is_agent: true });
             }
             None => {
-                return Err(EngineError::Config(format!(
+                return Err(EngineError::config(format!(
                     "a database does not run as root: set its user in {key}"
                 )));
             }
@@ -43,7 +43,7 @@ impl Account {
             is_agent: false,
         };
         if account.uid == 0 {
-            return Err(EngineError::Config(format!(
+            return Err(EngineError::config(format!(
                 "a database does not run as root: set another user in {key}"
             )));
         }
@@ -51,7 +51,7 @@ impl Account {
             return Ok(Self { is_agent: true, ..account });
         }
         if uid != 0 {
-            return Err(EngineError::Config(format!(
+            return Err(EngineError::config(format!(
                 "{key} is {name}, but only root can change to another user: start the agent as root or as \
                  {name}"
             )));
@@ -212,7 +212,7 @@ impl Account {
                 () => 0o001,
             };
             if meta.mode() & bit == 0 {
-                return Err(EngineError::Config(format!(
+                return Err(EngineError::config(format!(
                     "the user {} can't enter {}, which is above its data: use a directory that this user can \
                      reach, or run chmod o+x {}",
                     self.name,
@@ -229,6 +229,6 @@ fn lookup_id(what: &str, name: &str, key: &str) -> Result<u32, EngineError> {
     let output =
         Command::new("id").args([what, "--", name]).output().map_err(EngineError::io("run", "id"))?;
     String::from_utf8_lossy(&output.stdout).trim().parse().map_err(|_| {
-        EngineError::Config(format!("can't run the database as {name}: no such user. Set another in {key}"))
+        EngineError::config(format!("can't run the database as {name}: no such user. Set another in {key}"))
     })
 }

@@ -83,7 +83,7 @@ impl DatabasePaths {
         };
         let socket = paths.sockets.join(longest_socket);
         if socket.as_os_str().len() > SOCKET_LIMIT {
-            return Err(EngineError::Config(format!(
+            return Err(EngineError::config(format!(
                 "the path of the unix socket, {}, is longer than {SOCKET_LIMIT} bytes: use a directory with \
                  a shorter path",
                 socket.display()

@@ -20,7 +20,6 @@ pub mod log_excerpt;
 pub mod log_watch;
 pub mod login_check;
 pub mod measurement_runner;
-pub mod misspelling;
 pub mod parameters;
 pub mod password_hash;
 pub mod quoting;

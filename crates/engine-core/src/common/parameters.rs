@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::{EngineError, PendingRestart};
+use crate::{BadSetting, EngineError, PendingRestart, SettingName};
 
 /// Values by their names.
 pub type Parameters = BTreeMap<String, String>;
@@ -20,7 +20,26 @@ pub fn changed(old: &Parameters, new: &Parameters) -> BTreeSet<String> {
 /// The error for a value that can't be used.
 #[must_use]
 pub fn refusal(name: &str, value: &str, why: &str) -> EngineError {
-    EngineError::Config(format!("engine.parameters: {name} = {value:?} can't be used: {why}"))
+    bad_parameter(name, value, why, SettingName::Accepted)
+}
+
+/// The error for a name that is not among the `known` ones. It suggests the name that was probably meant.
+#[must_use]
+pub fn unknown_name(name: &str, value: &str, why: &str, known: &[String]) -> EngineError {
+    // Among short names, two slips often lead to a real setting of another version.
+    let slips = if name.len() < 12 { 1..=1 } else { 1..=2 };
+    let plain = name.to_ascii_lowercase().replace('-', "_");
+    match known.iter().map(|other| (strsim::osa_distance(&plain, other), other)).min() {
+        Some((distance, meant)) if slips.contains(&distance) => {
+            bad_parameter(name, value, &format!("{why}; did you mean {meant}?"), SettingName::Misspelt)
+        }
+        _ => bad_parameter(name, value, why, SettingName::Unknown),
+    }
+}
+
+fn bad_parameter(key: &str, value: &str, why: &str, name: SettingName) -> EngineError {
+    let why = format!("engine.parameters: {key} = {value:?} can't be used: {why}");
+    EngineError::Config(BadSetting { why, setting: Some(key.to_owned()), name })
 }
 
 /// The restart for these parameters, if there are any.

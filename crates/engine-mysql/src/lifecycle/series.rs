@@ -55,7 +55,7 @@ impl Mysql {
             true => ", or `trine set engine.parameters.loose_mysql_native_password=ON`",
             false => "",
         };
-        Err(EngineError::Config(format!(
+        Err(EngineError::config(format!(
             "MySQL {installed} would lock out the accounts with mysql_native_password: {}. Run `alter user … \
              identified with caching_sha2_password by …`{or_else}",
             accounts.join(", ")

@@ -3,12 +3,9 @@
 //! If there is data, the program may know more settings than in this check: those of plugins that are
 //! installed in the data.
 
-use std::collections::BTreeMap;
-
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::remove_file;
-use trine_engine_core::common::misspelling::suggestion;
-use trine_engine_core::common::parameters::Parameters;
+use trine_engine_core::common::parameters::{Parameters, refusal, unknown_name};
 use trine_engine_core::common::tool::Tool;
 
 use crate::settings::{normalize_name, render, value_of};
@@ -42,19 +39,22 @@ impl Mysql {
         if let Some(error) = self.apparmor_error(&said.stderr).filter(|_| !said.ok) {
             return Err(error);
         }
-        let Some(why) = refusal_in_output(&parameters, said.ok, &said.stderr) else { return Ok(said.stderr) };
-        let mut why = format!("{why} (message from {})", self.info().product);
-        if let Some((name, _)) =
-            why.split_once("unknown variable '").and_then(|(_, rest)| rest.split_once('='))
-        {
-            let datadir = format!("--datadir={}", self.paths.tools.display());
-            let args = ["--no-defaults", &datadir, "--help", "--verbose"].map(str::to_owned);
-            // The help ends with a table of all settings.
-            let mut known = Vec::new();
-            tool.run(&args, |line| known.extend(line.split(' ').next().map(normalize_name))).await?;
-            why += &suggestion(name, &known);
+        let from = format!("(message from {})", self.info().product);
+        let Some(((name, value), why)) = refusal_in_output(&parameters, said.ok, &said.stderr) else {
+            let why = errors(&said.stderr).next().map(message).unwrap_or_default();
+            let refused = || EngineError::config(format!("engine.parameters can't be used: {why} {from}"));
+            return if said.ok { Ok(said.stderr) } else { Err(refused()) };
+        };
+        let why = format!("{why} {from}");
+        if !why.contains("unknown variable") {
+            return Err(refusal(name, value, &why));
         }
-        Err(EngineError::Config(why))
+        let datadir = format!("--datadir={}", self.paths.tools.display());
+        let args = ["--no-defaults", &datadir, "--help", "--verbose"].map(str::to_owned);
+        // The help ends with a table of all settings.
+        let mut known = Vec::new();
+        tool.run(&args, |line| known.extend(line.split(' ').next().map(normalize_name))).await?;
+        Err(unknown_name(name, value, &why, &known))
     }
 
     /// Refuses a change of the settings that the data was created with.
@@ -72,51 +72,49 @@ impl Mysql {
             let made = made.map_or(default, |(_, value)| value.trim());
             let wanted = value_of(parameters, name).unwrap_or(default);
             if number(made) != number(wanted) {
-                return Err(EngineError::Config(format!(
-                    "engine.parameters: {name} = {wanted:?} can't be used: the existing data was created \
-                     with {made}, which can't be changed. For another value create a new cluster, and \
-                     restore a dump there"
-                )));
+                let why = format!(
+                    "the existing data was created with {made}, which can't be changed. For another value \
+                     create a new cluster, and restore a dump there"
+                );
+                return Err(refusal(name, wanted, &why));
             }
         }
         Ok(())
     }
 }
 
-/// Returns what is wrong with the settings, from the program's output.
-fn refusal_in_output(parameters: &BTreeMap<String, String>, succeeded: bool, said: &str) -> Option<String> {
-    let refused = refused_setting(parameters, said);
-    if succeeded || refused.is_some() {
-        return refused;
-    }
-    let errors = || said.lines().filter(|l| !l.contains("[Warning]") && !l.contains("[Note]"));
+/// A parameter's name and value, and the database's reason for refusing it.
+type Refused<'a> = ((&'a String, &'a String), String);
+
+/// The lines of the program's output that are errors.
+fn errors(said: &str) -> impl Iterator<Item = &str> {
+    said.lines().filter(|l| !l.contains("[Warning]") && !l.contains("[Note]"))
+}
+
+/// Returns the parameter that the program has refused in a trial.
+fn refusal_in_output<'a>(parameters: &'a Parameters, succeeded: bool, said: &str) -> Option<Refused<'a>> {
     // The program does not always name the setting. Its value in the message may show which setting is meant.
     let by_value = |line: &str| parameters.iter().find(|(_, value)| line.contains(&format!("'{value}'")));
-    let found = errors().find_map(|line| Some(refusal_message(by_value(line)?, line)));
-    found.or_else(|| {
-        Some(format!("engine.parameters can't be used: {}", errors().next().map(message).unwrap_or_default()))
+    refused_setting(parameters, said).or_else(|| {
+        errors(said).filter(|_| !succeeded).find_map(|line| Some((by_value(line)?, message(line))))
     })
 }
 
 /// Returns which of the user's settings the database has refused at a start, and why. Another start would not
 /// help.
-pub(crate) fn refused_setting(parameters: &BTreeMap<String, String>, said: &str) -> Option<String> {
+pub(crate) fn refused_setting<'a>(parameters: &'a Parameters, said: &str) -> Option<Refused<'a>> {
     if said.contains("unknown default time zone")
         && let Some(zone) = parameters.iter().find(|(name, _)| normalize_name(name) == "default_time_zone")
     {
-        return Some(refusal_message(zone, "start without it, and load the tables of the time zones first"));
+        return Some((zone, "start without it, and load the tables of the time zones first".to_owned()));
     }
     const REFUSALS: [&str; 3] = ["unknown variable", "unknown option", "Error while setting value"];
     said.lines().filter(|line| REFUSALS.iter().any(|r| line.contains(r))).find_map(|line| {
         let plain = normalize_name(line);
         // One name can be a part of another.
         let named = parameters.iter().filter(|(name, _)| plain.contains(&normalize_name(name)));
-        Some(refusal_message(named.max_by_key(|(name, _)| name.len())?, line))
+        Some((named.max_by_key(|(name, _)| name.len())?, message(line)))
     })
-}
-
-fn refusal_message((name, value): (&String, &String), line: &str) -> String {
-    format!("engine.parameters: {name} = {value:?} can't be used: {}", message(line))
 }
 
 /// Returns the message of a log line, without the time and the level:
@@ -131,7 +129,7 @@ mod tests {
 
     #[test]
     fn a_complaint_names_the_setting() {
-        let parameters = |all: &[(&str, &str)]| -> BTreeMap<String, String> {
+        let parameters = |all: &[(&str, &str)]| -> Parameters {
             all.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()
         };
         let ours = parameters(&[
@@ -139,25 +137,19 @@ mod tests {
             ("character_set_server", "nope"),
             ("max_connections", "50"),
         ]);
-        let of = |said: &str| refusal_in_output(&ours, false, said).unwrap();
+        let of = |said: &str| {
+            refusal_in_output(&ours, false, said).map(|((name, _), why)| format!("{name}: {why}"))
+        };
         let unknown = "2026-12-18 19:27:47 0 [Warning] Could not increase number of max_open_files\n\
             2026-12-18 19:27:47 0 [ERROR] mariadbd: unknown variable 'max_conections=5'\n";
-        assert_eq!(
-            of(unknown),
-            "engine.parameters: max-conections = \"5\" can't be used: mariadbd: unknown variable \
-             'max_conections=5'"
-        );
-        assert!(
-            of("mariadbd: Character set 'nope' is not a compiled character set\n")
-                .contains("character_set_server")
-        );
-        assert!(of("out of order\n").starts_with("engine.parameters can't be used: out of order"));
+        assert_eq!(of(unknown).unwrap(), "max-conections: mariadbd: unknown variable 'max_conections=5'");
+        let by_value = of("mariadbd: Character set 'nope' is not a compiled character set\n");
+        assert!(by_value.unwrap().starts_with("character_set_server: "));
+        assert_eq!(of("out of order\n"), None);
         // With this error MariaDB goes on without InnoDB, and succeeds.
         let buffer = parameters(&[("innodb_buffer_pool_size", "abc")]);
         let said = "0 [ERROR] mariadbd: Error while setting value 'abc' to 'innodb-buffer-pool-size'\n";
-        assert!(
-            refusal_in_output(&buffer, true, said).unwrap().contains("innodb_buffer_pool_size = \"abc\"")
-        );
+        assert_eq!(refusal_in_output(&buffer, true, said).unwrap().0.0, "innodb_buffer_pool_size");
         assert_eq!(
             refusal_in_output(&buffer, true, "0 [ERROR] Couldn't load plugins from 'nothere.so'.\n"),
             None

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use trine_engine_core::common::files::{has_entries, remove_file};
 use trine_engine_core::common::log_excerpt::deciding_lines;
+use trine_engine_core::common::parameters::refusal;
 use trine_engine_core::common::replace_copy::finish_replacement;
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::startup::{self, FailedStart};
@@ -387,8 +388,8 @@ impl Mysql {
         if let Some(line) = text.lines().rfind(|l| l.contains(crate::observe::inspect::DISK_FULL_MESSAGE)) {
             return EngineError::DiskFull { path: self.paths.home.clone(), what: line.to_owned() };
         }
-        if let Some(why) = refused_setting(&self.parameters(), &text) {
-            return EngineError::Config(why);
+        if let Some(((name, value), why)) = refused_setting(&self.parameters(), &text) {
+            return refusal(name, value, &why);
         }
         // No client has been let in yet, so no client has caused any of these lines.
         if let Some(error) = self.apparmor_error(&text) {

@@ -33,7 +33,7 @@ impl Mysql {
         if let SyncSetting::Any { acks, .. } = setting
             && *acks != 1
         {
-            return Err(EngineError::Config(format!(
+            return Err(EngineError::config(format!(
                 "{} can wait for the acknowledgement of only one standby, but sync.acks is {acks}: set \
                  sync.acks to 1",
                 self.info().product

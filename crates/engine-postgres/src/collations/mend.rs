@@ -118,7 +118,7 @@ impl Postgres {
                 {
                     // The detail would show a row's values.
                     let why = error.as_db_error().map_or_else(|| error.to_string(), |e| e.message().into());
-                    outcome = outcome.and(Err(EngineError::Config(format!(
+                    outcome = outcome.and(Err(EngineError::config(format!(
                         "can't rebuild the index {index} in {database}: {why}. With `trine sql` on the \
                          primary, see why `reindex index` fails, and delete the duplicates or drop the index"
                     ))));

@@ -172,7 +172,7 @@ impl Postgres {
             self.tuning.lock().loaded_with = Some(altered.clone());
         }
         if let Some(why) = self.tuning.lock().refusal.clone() {
-            return Err(EngineError::Config(why));
+            return Err(EngineError::config(why));
         }
         let session = self.session().await?;
         let mut names = self.unloaded(&session, &altered).await?;
@@ -206,7 +206,7 @@ impl Postgres {
             session => session?,
         };
         if let Some(why) = texts(&session, HBA_ERRORS).await?.first() {
-            return Err(EngineError::Config(format!("engine.hba can't be used: {why}")));
+            return Err(EngineError::config(format!("engine.hba can't be used: {why}")));
         }
         let before = texts(&session, LOADED_AT).await?;
         self.reload()?;

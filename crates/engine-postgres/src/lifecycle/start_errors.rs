@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::{remove_file, write_readable};
 use trine_engine_core::common::login_check::is_server_fault;
-use trine_engine_core::common::misspelling::suggestion;
-use trine_engine_core::common::parameters::{Parameters, refusal};
+use trine_engine_core::common::parameters::{Parameters, refusal, unknown_name};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::common::tool::Tool;
 
@@ -169,19 +168,17 @@ impl Postgres {
         }
         let Some((name, value, why)) = setting_in_error(parameters, &said.text) else {
             let why = trine_platform::strip_os_error_codes(&said.last_lines());
-            return Err(EngineError::Config(format!("engine.parameters can't be used: {why}")));
+            return Err(EngineError::config(format!("engine.parameters can't be used: {why}")));
         };
-        let mut known = Vec::new();
-        if why.starts_with("unrecognized") {
+        if why.starts_with("unrecognized conf") {
+            let mut known = Vec::new();
             let add = |line: &str| known.extend(line.split('\t').next().map(str::to_lowercase));
             tool.run(&["--describe-config".to_owned()], add).await?;
+            return Err(unknown_name(name, value, &why, &known));
         }
         let next_line = said.text.lines().skip_while(|line| !line.contains(&why)).nth(1);
-        let advice = match next_line.and_then(|line| line.split_once("HINT:  ")) {
-            Some((_, hint)) => format!(". {hint}"),
-            None => suggestion(name, &known),
-        };
-        Err(refusal(name, value, &(why + &advice)))
+        let hint = next_line.and_then(|line| line.split_once("HINT:  ")).map(|(_, hint)| format!(". {hint}"));
+        Err(refusal(name, value, &(why + &hint.unwrap_or_default())))
     }
 
     /// PostgreSQL compares these settings only in a real start.
@@ -205,7 +202,7 @@ impl Postgres {
         let path = self.paths.data.join("postgresql.auto.conf");
         let by_alter_system = config::settings_in(&safe_fs::read_to_string(&path).ok()?);
         let (name, value, why) = setting_in_error(&by_alter_system, log)?;
-        Some(EngineError::Config(format!(
+        Some(EngineError::config(format!(
             "{name} = {value:?} can't be used: {why}. ALTER SYSTEM has set it: correct the value, or remove \
              its line from {}",
             path.display()

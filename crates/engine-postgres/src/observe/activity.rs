@@ -74,7 +74,7 @@ impl Postgres {
             (false, ..) => {
                 let why = "statements are not counted: run `trine set engine.statistics=true`, and install \
                            PostgreSQL's pg_stat_statements if it is missing";
-                return Err(EngineError::Config(why.into()));
+                return Err(EngineError::config(why));
             }
             (_, Some(schema), _) => schema,
             // A standby gets the view from its primary.

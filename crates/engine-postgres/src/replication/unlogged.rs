@@ -174,7 +174,7 @@ impl Postgres {
              array_agg(oid || ' ' || relname)) from pg_class where {LISTED} or oid::regclass::text = any ($1)"
         );
         let mut kept = match exceed(&all, mib) {
-            true => Err(EngineError::Config(describe(&all, &format!("have more than {mib} MiB")))),
+            true => Err(EngineError::config(describe(&all, &format!("have more than {mib} MiB")))),
             false => Ok(()),
         };
         for one in &all {
@@ -194,7 +194,7 @@ impl Postgres {
             };
             kept = kept.and(keep.await.map_err(|error| {
                 let why = format!("can't all be made logged ({})", EngineError::sql(ACTION)(error).chain());
-                EngineError::Config(describe(std::slice::from_ref(one), &why))
+                EngineError::config(describe(std::slice::from_ref(one), &why))
             }));
         }
         kept

@@ -60,7 +60,7 @@ impl Postgres {
         obstacles.sort();
         obstacles.dedup();
         if !obstacles.is_empty() {
-            return Err(EngineError::Config(obstacles.join("; ")));
+            return Err(EngineError::config(obstacles.join("; ")));
         }
         self.record_collations().await?;
         self.check_room().await.map(|()| new.major)

@@ -92,18 +92,16 @@ impl ViewSlot {
         let spec = node.for_replica(placeholders)?;
         // The end of one view kills all processes in these folders.
         if spec.process_folders().iter().any(|folder| !folder.starts_with(&self.folder)) {
-            return Err(EngineError::Config(
+            return Err(EngineError::config(
                 "a read replica or a test restore runs a second database, which can't share a working \
-                 directory below {dir}: set database.workdir to {run} or {data}"
-                    .to_owned(),
+                 directory below {dir}: set database.workdir to {run} or {data}",
             ));
         }
         // The checks and the sessions would reach the database of the other view, or that of a node.
         if matches!(&spec.listen, ListenAddress::Unix(socket) if !socket.starts_with(&self.folder)) {
-            return Err(EngineError::Config(
+            return Err(EngineError::config(
                 "a read replica or a test restore runs a second database, which can't share a socket: set \
-                 database.listen to a path in {run}"
-                    .to_owned(),
+                 database.listen to a path in {run}",
             ));
         }
         Ok(spec)

@@ -337,7 +337,7 @@ impl Replication for SemiSyncEngine {
         if let SyncSetting::Any { acks, .. } = setting
             && *acks != 1
         {
-            return Err(EngineError::Config(format!("one acknowledgement is waited for, and not {acks}")));
+            return Err(EngineError::config(format!("one acknowledgement is waited for, and not {acks}")));
         }
         let (runs, leads, run_id) = self.handle.with(|w, i| {
             let db = &w.machine(i).db;

@@ -145,7 +145,7 @@ pub(crate) async fn grant_here(
 
 fn change_failed(error: EngineError) -> ApiError {
     match error {
-        EngineError::Config(why) => ApiError::wrong_use(why),
+        EngineError::Config(bad) => ApiError::wrong_use(bad.why),
         other => ApiError::unknown(format!("{}: {LOOK}", other.chain())),
     }
 }

@@ -137,8 +137,7 @@ impl Postgres {
             from pg_settings where name = 'segment_size' and current_setting('block_size') = '8192'";
         let (database, session) = (self.database_pid()?, self.new_session().await?);
         let row = session.client.query_opt(SETTINGS, &[]).await.map_err(EngineError::sql(ACTION))?;
-        let row =
-            row.ok_or_else(|| EngineError::Config("comparing copies needs pages of 8 kB".to_owned()))?;
+        let row = row.ok_or_else(|| EngineError::config("comparing copies needs pages of 8 kB"))?;
         let rules =
             PageRules { pages_per_file: row.get(0), has_checksums: row.get(1), horizon: 0, position: 0 };
         let (dropped, damaged) = Default::default();

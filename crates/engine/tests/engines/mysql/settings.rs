@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use trine_engine_core::EngineError;
 use trine_engine_core::engine::*;
+use trine_engine_core::{BadSetting, EngineError};
 use trine_engine_mysql::{MysqlConfig, MysqlEngine};
 use trine_platform::BootClock;
 
@@ -46,7 +46,7 @@ async fn settings_are_refused_by_name_and_names_of_tables_are_chosen_once(cluste
     let wrong = cluster.open(with(config, &[("max_conections", "5")]));
     let refused = wrong.engine.start().await.unwrap_err();
     assert!(
-        matches!(&refused, EngineError::Config(why) if why.contains("max_conections")),
+        matches!(&refused, EngineError::Config(BadSetting { why, .. }) if why.contains("max_conections")),
         "{}",
         refused.chain()
     );

@@ -4,8 +4,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::sync::Arc;
 
 use super::common::{Cluster, Node};
-use trine_engine_core::EngineError;
 use trine_engine_core::engine::*;
+use trine_engine_core::{BadSetting, EngineError};
 use trine_engine_postgres::{PostgresConfig, PostgresEngine};
 use trine_platform::BootClock;
 
@@ -57,7 +57,10 @@ async fn only_the_socket_and_the_nodes_lead_in() {
     let node = Node::open(config.clone());
     node.engine.bootstrap().await.unwrap();
     let failed = node.engine.start().await;
-    assert!(matches!(&failed, Err(EngineError::Config(why)) if why.contains("shared_bufers")), "{failed:?}");
+    assert!(
+        matches!(&failed, Err(EngineError::Config(BadSetting { why, .. })) if why.contains("shared_bufers")),
+        "{failed:?}"
+    );
     config.parameters.remove("shared_bufers");
     let taken = std::net::TcpListener::bind((config.address, config.port)).unwrap();
     let node = Node::open(config.clone());
@@ -101,7 +104,7 @@ async fn only_the_socket_and_the_nodes_lead_in() {
 fn names(failed: Result<(), EngineError>, name: &str) {
     let named = format!("engine.parameters: {name} = ");
     assert!(
-        matches!(&failed, Err(EngineError::Config(why)) if why.starts_with(&named)),
+        matches!(&failed, Err(EngineError::Config(BadSetting { why, .. })) if why.starts_with(&named)),
         "{name}: {failed:?}"
     );
 }
@@ -143,7 +146,8 @@ async fn a_setting_that_postgresql_refuses_is_named_and_costs_no_copy() {
     let failed = node.engine.start().await;
     let place = auto.display().to_string();
     assert!(
-        matches!(&failed, Err(EngineError::Config(why)) if why.contains(&place) && why.contains("not_there")),
+        matches!(&failed, Err(EngineError::Config(BadSetting { why, .. }))
+            if why.contains(&place) && why.contains("not_there")),
         "{failed:?}"
     );
     std::fs::write(&auto, "").unwrap();
