@@ -114,9 +114,27 @@ fn check_one(rules: &SettingRules, key: &str, value: &str) -> Result<(), String>
     }
 }
 
+/// The defaults of all dialects.
+pub(super) const DEFAULTS: &[(&str, &str)] = &[
+    // Three days: a node that was away for this long can still follow.
+    ("binlog_expire_logs_seconds", "259200"),
+    // No session can raise this limit of a MEMORY table.
+    ("max_heap_table_size", "1G"),
+    ("max_binlog_size", "268435456"),
+    ("character_set_server", "utf8mb4"),
+    // The machines may have different zones. An offset needs no tables.
+    ("default_time_zone", "+00:00"),
+    // The agent flushes the relay log.
+    ("sync_relay_log", "0"),
+    ("max_connections", "500"),
+    // Any user may create triggers and functions. Their changes are logged row by row, so the copies stay
+    // equal.
+    ("log_bin_trust_function_creators", "ON"),
+];
+
 /// Returns the defaults that the user has left alone, and then the user's settings.
 pub(super) fn chosen(dialect: Dialect, parameters: &Parameters) -> impl Iterator<Item = (String, &str)> {
-    let defaults = dialect.settings().defaults.iter().copied();
+    let defaults = dialect.settings().defaults.iter().chain(DEFAULTS).copied();
     defaults
         .filter(|(key, _)| value_of(parameters, key).is_none())
         .chain(parameters.iter().map(|(key, value)| (key.as_str(), value.as_str())))

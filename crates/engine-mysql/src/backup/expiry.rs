@@ -15,9 +15,8 @@ use trine_engine_core::guard::blocking;
 use super::MysqlBackups;
 use super::log_file::LogFormat;
 use super::log_reader::file_after;
-use crate::dialect::Dialect;
 use crate::replication::binlogs_in;
-use crate::settings::value_of;
+use crate::settings::{DEFAULTS, value_of};
 
 const SETTING: &str = "binlog_expire_logs_seconds";
 
@@ -27,7 +26,7 @@ impl MysqlBackups {
         let mysql = &self.mysql;
         let (process, mut session) = self.session().await?;
         let format = self.mysql.log_format(&mut session).await?;
-        let expiry = configured_expiry(mysql.config.dialect, &mysql.parameters());
+        let expiry = configured_expiry(&mysql.parameters());
         let expired_before = SystemTime::UNIX_EPOCH + mysql.clock.wall().saturating_sub(expiry);
         let logs = mysql.paths.logs();
         let must_keep = blocking(move || {
@@ -42,10 +41,10 @@ impl MysqlBackups {
 }
 
 /// The age at which a file expires. Zero: never.
-fn configured_expiry(dialect: Dialect, parameters: &BTreeMap<String, String>) -> Duration {
+fn configured_expiry(parameters: &BTreeMap<String, String>) -> Duration {
     let seconds = |value: &str| value.trim().parse().ok().map(Duration::from_secs);
     let days = |value: &str| Duration::try_from_secs_f64(value.trim().parse::<f64>().ok()? * 86_400.0).ok();
-    let default = dialect.settings().defaults.iter().find(|(name, _)| *name == SETTING);
+    let default = DEFAULTS.iter().find(|(name, _)| *name == SETTING);
     let own = value_of(parameters, SETTING).and_then(seconds);
     let own = own.or_else(|| value_of(parameters, "expire_logs_days").and_then(days));
     own.or_else(|| seconds(default?.1)).unwrap_or_default()
@@ -88,7 +87,7 @@ mod tests {
     #[test]
     fn the_expiry_is_the_users() {
         let of = |name: &str, value: &str| {
-            configured_expiry(Dialect::MariaDb, &BTreeMap::from([(name.into(), value.into())])).as_secs()
+            configured_expiry(&BTreeMap::from([(name.into(), value.into())])).as_secs()
         };
         assert_eq!([of("a", "1"), of(SETTING, "60"), of("expire-logs-days", "0.5")], [259_200, 60, 43_200]);
     }

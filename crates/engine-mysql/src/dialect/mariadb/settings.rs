@@ -58,21 +58,6 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
         ("slave_parallel_mode", "optimistic"),
         ("slave_parallel_threads", "4"),
         ("slave_domain_parallel_threads", "4"),
-        // Three days: a node that was away for this long can still follow. By default the database keeps its
-        // logs forever.
-        ("binlog_expire_logs_seconds", "259200"),
-        // No session can raise this limit of a MEMORY table.
-        ("max_heap_table_size", "1G"),
-        ("max_binlog_size", "268435456"),
-        ("character_set_server", "utf8mb4"),
-        // The machines may have different zones. An offset needs no tables.
-        ("default_time_zone", "+00:00"),
-        // The agent flushes the relay log.
-        ("sync_relay_log", "0"),
-        ("max_connections", "500"),
-        // Any user may create triggers and functions. Their changes are logged row by row, so the copies stay
-        // equal.
-        ("log_bin_trust_function_creators", "ON"),
         // Connections that close without a login, such as those of health checks, are not logged as errors.
         ("log_warnings", "1"),
     ],

@@ -53,20 +53,6 @@ pub(crate) const SETTING_RULES: SettingRules = SettingRules {
     defaults: &[
         // Several threads apply a primary's commits, because a standby that lags delays a failover.
         ("replica_parallel_workers", "4"),
-        // Three days: a node that was away for this long can still follow.
-        ("binlog_expire_logs_seconds", "259200"),
-        // No session can raise this limit of a MEMORY table.
-        ("max_heap_table_size", "1G"),
-        ("max_binlog_size", "268435456"),
-        ("character_set_server", "utf8mb4"),
-        // The machines may have different zones. An offset needs no tables.
-        ("default_time_zone", "+00:00"),
-        // The agent flushes the relay log.
-        ("sync_relay_log", "0"),
-        ("max_connections", "500"),
-        // Any user may create triggers and functions. Their changes are logged row by row, so the copies stay
-        // equal.
-        ("log_bin_trust_function_creators", "ON"),
         // Clients can't read or write files on the server.
         ("secure_file_priv", "NULL"),
         // The agent makes the database's certificate: see `socket_tls.rs`.
