@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use clap::Args;
+use clap::Parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use serde_json::json;
@@ -40,17 +40,11 @@ const API_CLIENTS: usize = 64;
 /// The number of connections that scrape the metrics once in each tick: 10,000 scrapes per second.
 const SCRAPERS: usize = 50;
 
-#[derive(Args)]
+#[derive(Parser)]
 pub(crate) struct FloodArguments {
     /// Duration of each flood, in seconds.
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-}
-
-impl Default for FloodArguments {
-    fn default() -> Self {
-        Self { seconds: 20 }
-    }
 }
 
 /// The kind of flood that the neighbour sends.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Args;
+use clap::Parser;
 use serde_json::json;
 use trine_tests::machine_lock::lock_machine;
 use trine_tests::{Cluster, Options};
@@ -11,17 +11,11 @@ use trine_tests::{Cluster, Options};
 use crate::process_use::{ProcessorMeter, memory_mib};
 use crate::results::{Results, Section};
 
-#[derive(Args)]
+#[derive(Parser)]
 pub(crate) struct IdleArguments {
     /// Duration of the measurement, in seconds.
     #[arg(long, default_value_t = 30)]
     seconds: u64,
-}
-
-impl Default for IdleArguments {
-    fn default() -> Self {
-        Self { seconds: 30 }
-    }
 }
 
 pub(crate) fn run(a: &IdleArguments, results: &mut Results) -> Result<()> {

@@ -114,9 +114,9 @@ fn main() -> Result<()> {
         Command::All => {
             steps::run(&mut results)?;
             slow_primary::run(&mut results)?;
-            idle::run(&idle::IdleArguments::default(), &mut results)?;
-            observability::run(&observability::ObservabilityArguments::default(), &mut results)?;
-            flood::run(&flood::FloodArguments::default(), &mut results)?;
+            idle::run(&Parser::parse_from(["idle"]), &mut results)?;
+            observability::run(&Parser::parse_from(["observability"]), &mut results)?;
+            flood::run(&Parser::parse_from(["flood"]), &mut results)?;
             for engine in Engine::ALL {
                 if let Err(e) = engine.check_installed() {
                     eprintln!("NOT MEASURED: {}: {e:#}", engine.name());
@@ -128,7 +128,7 @@ fn main() -> Result<()> {
             }
             switchovers::run(&Parser::parse_from(["switchovers"]), &mut results)?;
             distances::run(&Parser::parse_from(["distances"]), &mut results)?;
-            volume::run_all(volume::VolumeArguments::default(), &mut results)?;
+            volume::run_all(Parser::parse_from(["volume"]), &mut results)?;
         }
     }
     println!("kept in {}", results.markdown().display());

@@ -8,7 +8,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::Args;
+use clap::Parser;
 use serde::Serialize;
 use serde_json::json;
 use trine_tests::machine_lock::lock_machine;
@@ -37,17 +37,11 @@ const SCRAPE_KB: f64 = 200.0;
 const CONSOLES_PERCENT: f64 = 2.0;
 const CONSOLE_FILES_KB: f64 = 60.0;
 
-#[derive(Args)]
+#[derive(Parser)]
 pub(crate) struct ObservabilityArguments {
     /// Length of each of the two measurements of processor time, in seconds.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-}
-
-impl Default for ObservabilityArguments {
-    fn default() -> Self {
-        Self { seconds: 60 }
-    }
 }
 
 /// An agent without any client.

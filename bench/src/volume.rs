@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::Args;
+use clap::Parser;
 use serde_json::json;
 use trine_tests::cluster::DATABASE_PORT;
 use trine_tests::machine_lock::lock_machine;
@@ -38,7 +38,7 @@ const FILE_SIZE: u64 = 1 << 30;
 /// The highest age of a node's report, in seconds.
 const MAX_REPORT_AGE_S: f64 = 4.0;
 
-#[derive(Args, Clone, Copy)]
+#[derive(Parser, Clone, Copy)]
 pub(crate) struct VolumeArguments {
     /// Number of rounds. Each round measures the volume and the plain directory once, one after the other.
     #[arg(long, default_value_t = 5)]
@@ -49,12 +49,6 @@ pub(crate) struct VolumeArguments {
     /// Length of one measurement of PostgreSQL, in seconds.
     #[arg(long, default_value_t = 10)]
     seconds: u32,
-}
-
-impl Default for VolumeArguments {
-    fn default() -> Self {
-        Self { rounds: 5, losses: 10, seconds: 10 }
-    }
 }
 
 /// Starts a cluster, and runs `measure` in its network, where the programs that it starts run as well.

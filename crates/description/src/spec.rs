@@ -175,15 +175,6 @@ pub struct DatabaseSpec {
 }
 
 impl DatabaseSpec {
-    /// Returns the same database with another data directory. A first copy is made there before it is moved
-    /// into place.
-    ///
-    /// # Errors
-    /// The same as [`DatabaseDescription::resolve`].
-    pub fn with_data(&self, data: &Path) -> Result<Self, EngineError> {
-        self.description.resolve(Placeholders { data: data.to_owned(), ..self.placeholders.clone() })
-    }
-
     /// Returns the same database in another place, with the command line of a read replica.
     ///
     /// # Errors

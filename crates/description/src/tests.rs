@@ -106,8 +106,6 @@ fn placeholders_lead_to_the_nodes_folder_and_its_own_address() {
     assert_eq!(spec.listen, ListenAddress::Tcp("127.0.0.2:6500".parse().unwrap()));
     assert_eq!(spec.workdir, spec.placeholders.run);
     assert_eq!(spec.remove, [spec.placeholders.data.join("x.pid")]);
-    let moved = spec.with_data(Path::new("/elsewhere")).unwrap();
-    assert_eq!((moved.program.args[0].as_str(), &moved.program.args[1]), ("/elsewhere", &expected[1]));
     assert!(!format!("{spec:?} {:?}", spec.order(Path::new("/r"), "/l".into())).contains("secret-password"));
     // The database listens on loopback even if the node's address is another one.
     assert_eq!(

@@ -99,12 +99,6 @@ impl MoveCounts {
             *sum = sum.saturating_add(*count);
         }
     }
-
-    /// The sessions that have ended for any reason.
-    #[must_use]
-    pub fn ended_total(&self) -> u64 {
-        self.ended.values().fold(0, |sum, count| sum.saturating_add(*count))
-    }
 }
 
 /// Whether the endpoint keeps a session's requests from its database, and what others want of them meanwhile.

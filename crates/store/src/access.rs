@@ -94,20 +94,11 @@ impl Store {
         self.read_json(&object_name(version)).await.map(Some)
     }
 
-    /// Makes `rules` the newest rules, unless the primary of a later epoch has published some. Writes nothing
-    /// if the store has these rules already.
+    /// Makes `settings` the newest, unless the primary of a later epoch has published some. Writes nothing if
+    /// the store has them already, so unchanged settings keep their first offset.
     ///
     /// # Errors
     /// The storage fails, or the rules of a later epoch can't be read. No replica starts while they exist.
-    pub async fn publish_access_rules(&self, epoch: Epoch, rules: &AccessRules) -> Result<(), StoreError> {
-        let AccessRules { hba, requires_tls } = rules.clone();
-        self.publish_settings(epoch, &PrimarySettings { hba, requires_tls, ..Default::default() }).await
-    }
-
-    /// Like [`publish_access_rules`](Self::publish_access_rules). Unchanged settings keep their first offset.
-    ///
-    /// # Errors
-    /// The same.
     pub async fn publish_settings(&self, epoch: Epoch, settings: &PrimarySettings) -> Result<(), StoreError> {
         let is_same = |found: &PrimarySettings| {
             PrimarySettings { since: found.since.and(settings.since), ..found.clone() } == *settings

@@ -414,7 +414,7 @@ async fn a_moved_session_goes_on() {
     is_idle_after_a_lone_flush(&site.moving).await;
     gets_notifications_and_cancels(&site.moving, admin).await;
     is_cancelled_between_two_databases(&site.moving).await;
-    assert_eq!(site.moving.endpoint.moves().ended_total(), 0);
+    assert_eq!(site.moving.endpoint.moves().ended.values().sum::<u64>(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

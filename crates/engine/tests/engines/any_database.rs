@@ -53,11 +53,8 @@ fn node(base: Option<&str>, table: &str) -> Node {
     }
 }
 
-/// Makes the initial data in another folder and moves it into place, as the engine does.
 async fn bootstrap(spec: &DatabaseSpec) {
-    let fresh = spec.placeholders.dir.join("data.new");
-    spec.with_data(&fresh).unwrap().initialise().await.map_err(|e| panic!("{}", e.chain())).unwrap();
-    fs::rename(fresh, &spec.placeholders.data).unwrap();
+    spec.initialise().await.map_err(|e| panic!("{}", e.chain())).unwrap();
 }
 
 /// Runs a statement with the usual client of this database, as the clients' user. Returns the output.

@@ -12,7 +12,7 @@ async fn a_restore_gets_the_parameters_of_its_time_and_the_newest_rules() {
         let parameters = [("work_mem".to_owned(), value.to_owned())].into();
         PrimarySettings { since: Some(since), parameters, requires_tls, ..Default::default() }
     };
-    f.store.publish_access_rules(Epoch(1), &AccessRules::default()).await.unwrap();
+    f.store.publish_settings(Epoch(1), &PrimarySettings::default()).await.unwrap();
     for published in [settings(10, "a", false), settings(20, "b", true), settings(30, "b", true)] {
         f.store.publish_settings(Epoch(2), &published).await.unwrap();
     }
@@ -25,18 +25,20 @@ async fn a_restore_gets_the_parameters_of_its_time_and_the_newest_rules() {
 #[tokio::test]
 async fn the_newest_primary_decides_and_damage_never_brings_older_rules_back() {
     let f = Fixture::new().await;
-    let (weak, strict) = (AccessRules::default(), AccessRules { requires_tls: true, hba: Vec::new() });
+    let [weak, strict] =
+        [false, true].map(|requires_tls| PrimarySettings { requires_tls, ..Default::default() });
+    let rules = Some(AccessRules { requires_tls: true, hba: Vec::new() });
     let names = || f.bucket.names().into_iter().filter(|name| name.contains("/access/")).collect::<Vec<_>>();
     assert_eq!(f.store.access_rules().await.unwrap(), None);
-    for (epoch, rules) in [(1, &weak), (2, &weak), (3, &strict), (2, &weak), (4, &strict)] {
-        f.store.publish_access_rules(Epoch(epoch), rules).await.unwrap();
+    for (epoch, settings) in [(1, &weak), (2, &weak), (3, &strict), (2, &weak), (4, &strict)] {
+        f.store.publish_settings(Epoch(epoch), settings).await.unwrap();
     }
-    assert_eq!((f.store.access_rules().await.unwrap().as_ref(), names().len()), (Some(&strict), 2));
+    assert_eq!((&f.store.access_rules().await.unwrap(), names().len()), (&rules, 2));
 
     let newest = names().pop().unwrap();
     f.bucket.state().objects.insert(newest, (vec![0; 99].into(), 0));
     assert!(f.store.access_rules().await.unwrap_err().is_damage());
-    assert!(f.store.publish_access_rules(Epoch(2), &weak).await.unwrap_err().is_damage());
-    f.store.publish_access_rules(Epoch(3), &strict).await.unwrap();
-    assert_eq!(f.store.access_rules().await.unwrap(), Some(strict));
+    assert!(f.store.publish_settings(Epoch(2), &weak).await.unwrap_err().is_damage());
+    f.store.publish_settings(Epoch(3), &strict).await.unwrap();
+    assert_eq!(f.store.access_rules().await.unwrap(), rules);
 }

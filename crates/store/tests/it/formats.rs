@@ -9,7 +9,7 @@ use samples::Sample;
 use trine_protocol::Epoch;
 use trine_store::{
     AccessRules, BackupVerification, Catalog, HoldScope, Keyring, LoggedTransaction, Marks, NewHold,
-    NewSeries, RestoreTarget, RetentionPolicy, Store, TransactionBatch, TransactionWriter,
+    NewSeries, PrimarySettings, RestoreTarget, RetentionPolicy, Store, TransactionBatch, TransactionWriter,
 };
 
 use crate::fixture::{Files, Fixture, history, log_bytes, series};
@@ -52,8 +52,8 @@ async fn released_stores_with_a_log_of_bytes_are_read() {
     f.store.record_verified(&full.id, verification.clone()).await.unwrap();
     let scope = HoldScope::Restore(Box::new(full), 50);
     f.store.add_hold(NewHold { name: "audit".into(), created_ms: 6, expires_ms: None, scope }).await.unwrap();
-    let rules = AccessRules { requires_tls: true, hba: Vec::new() };
-    f.store.publish_access_rules(Epoch(2), &rules).await.unwrap();
+    let rules = PrimarySettings { requires_tls: true, ..Default::default() };
+    f.store.publish_settings(Epoch(2), &rules).await.unwrap();
     f.store.create_claim(12, &34).await.unwrap();
     f.store.create_secrets(&56).await.unwrap();
 
@@ -66,7 +66,10 @@ async fn released_stores_with_a_log_of_bytes_are_read() {
         assert_eq!(f.end_of(RestoreTarget::Offset(10)).await, None, "it lies before the boundary");
         assert_eq!(f.store.last_verification().await.unwrap().unwrap(), verification);
         assert_eq!(f.store.holds().await.unwrap()[0].name, "audit");
-        assert_eq!(f.store.access_rules().await.unwrap().unwrap(), rules);
+        assert_eq!(
+            f.store.access_rules().await.unwrap().unwrap(),
+            AccessRules { requires_tls: true, hba: Vec::new() }
+        );
         assert_eq!(f.store.read_claim(12).await.unwrap(), Some(34));
         assert_eq!(f.store.read_secrets().await.unwrap(), Some(56));
         // During an upgrade, two versions may ship the same piece.
