@@ -440,3 +440,17 @@ fn refused(node: &NodeName, method: &str, body: &[u8]) -> CallError {
         Err(e) => CallError::BadResponse { node, method, source: e.into() },
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_refusal_of_a_revoked_node_has_the_words_of_0_3_0() {
+        let sent = "{\"not_allowed\":\"this machine was removed from the cluster or replaced, and its \
+            certificate is revoked. Disable its agent. To use the machine again, empty the node's folder, \
+            and see `trine node add`\"}";
+        let error = refused(&"n1".parse().unwrap(), "ping", sent.as_bytes());
+        assert!(matches!(error, CallError::Refused { refusal: CallRefused::Revoked, .. }), "{error}");
+    }
+}

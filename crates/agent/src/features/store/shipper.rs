@@ -201,3 +201,11 @@ pub(super) async fn keep_log(cx: &Context) {
         sleep(pause).await;
     }
 }
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_answer_without_a_store_has_the_words_of_0_3_0() {
+        assert_eq!(super::NO_STORE, "trine.toml has no [store]");
+    }
+}
