@@ -1,15 +1,16 @@
 //! A month, as the unit of reports and files.
 
-use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
+use derive_more::Display;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
 
 /// A calendar month in UTC, such as `2026-12`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display("{:04}-{:02}", first.year(), first.month())]
 pub struct Month {
     first: Date,
 }
@@ -50,12 +51,6 @@ pub(crate) const MINUTES_PER_DAY: u64 = 24 * 60;
 fn minute_at(day: Date) -> u64 {
     let start = day.to_zoned_datetime(TimeZone::UTC).map_or(0, |start| start.timestamp().as_second() / 60);
     u64::try_from(start).unwrap_or(0)
-}
-
-impl fmt::Display for Month {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:04}-{:02}", self.first.year(), self.first.month())
-    }
 }
 
 impl FromStr for Month {

@@ -1,6 +1,5 @@
 //! An adapter for redb, which needs a concrete storage type. Our storage is a boxed trait object.
 
-use std::fmt;
 use std::io;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,6 +13,8 @@ use redb::{BackendError, StorageBackend};
 const ATTEMPTS: (u32, Duration) = (300, Duration::from_millis(200));
 
 /// Any storage in a box, and whether its writes wait for space.
+#[derive(derive_more::Debug)]
+#[debug("{_0:?}")]
 pub(crate) struct BoxedBackend(pub(crate) Box<dyn StorageBackend>, pub(crate) Arc<AtomicBool>);
 
 impl BoxedBackend {
@@ -29,12 +30,6 @@ impl BoxedBackend {
             }
         }
         write()
-    }
-}
-
-impl fmt::Debug for BoxedBackend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

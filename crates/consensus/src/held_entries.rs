@@ -5,7 +5,8 @@
 //! committed entry is never removed, so a voter whose log is shorter than its count has forgotten something.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 /// For each voter's id, a number of committed entries that were on its disk.
 pub(crate) type EntryCounts = BTreeMap<u64, u64>;
@@ -24,12 +25,12 @@ struct Known {
 
 impl HeldEntries {
     pub(crate) fn counts(&self) -> EntryCounts {
-        self.known().counts.clone()
+        self.0.lock().counts.clone()
     }
 
     /// Records counts. No count ever falls.
     pub(crate) fn record(&self, counts: impl IntoIterator<Item = (u64, u64)>) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         for (id, count) in counts {
             known.counts.entry(id).and_modify(|old| *old = count.max(*old)).or_insert(count);
         }
@@ -37,12 +38,12 @@ impl HeldEntries {
 
     /// Forgets the voters that have left the group.
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
-        self.known().counts.retain(|id, _| is_member(*id));
+        self.0.lock().counts.retain(|id, _| is_member(*id));
     }
 
     /// Records the length of this node's log. Must be called before the entries are acknowledged.
     pub(crate) fn record_own_length(&self, length: u64) {
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.own_length = known.own_length.max(length);
     }
 
@@ -50,15 +51,11 @@ impl HeldEntries {
     pub(crate) fn compare(&self, me: u64, counts: EntryCounts) {
         let expected = counts.get(&me).copied().unwrap_or_default();
         self.record(counts);
-        let mut known = self.known();
+        let mut known = self.0.lock();
         known.has_gone_back |= known.own_length < expected;
     }
 
     pub(crate) fn has_gone_back(&self) -> bool {
-        self.known().has_gone_back
-    }
-
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().has_gone_back
     }
 }

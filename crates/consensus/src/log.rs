@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{AnyError, EntryPayload, ErrorSubject, ErrorVerb, LogState, RaftLogReader, StorageIOError};
+use parking_lot::RwLock;
 use trine_protocol::Change;
 
 use crate::store::{LoadedState, RaftStore};
@@ -44,14 +45,6 @@ impl Log {
         Self { store, memory: Arc::new(RwLock::new(memory)) }
     }
 
-    fn memory(&self) -> RwLockReadGuard<'_, Memory> {
-        self.memory.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn memory_mut(&self) -> RwLockWriteGuard<'_, Memory> {
-        self.memory.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     async fn on_disk(
         &self,
         subject: ErrorSubject<u64>,
@@ -79,7 +72,7 @@ impl RaftLogReader<Types> for Log {
         if empty {
             return Ok(Vec::new());
         }
-        Ok(self.memory().entries.range((from, to)).map(|(_, e)| e.clone()).collect())
+        Ok(self.memory.read().entries.range((from, to)).map(|(_, e)| e.clone()).collect())
     }
 }
 
@@ -87,7 +80,7 @@ impl RaftLogStorage<Types> for Log {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<Types>, StorageError> {
-        let memory = self.memory();
+        let memory = self.memory.read();
         let last = memory.entries.last_key_value().map(|(_, e)| e.log_id).or(memory.purged);
         Ok(LogState { last_purged_log_id: memory.purged, last_log_id: last })
     }
@@ -99,12 +92,12 @@ impl RaftLogStorage<Types> for Log {
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
         self.on_disk(ErrorSubject::Vote, ErrorVerb::Write, move |s| s.save_vote(&vote)).await?;
-        self.memory_mut().vote = Some(vote);
+        self.memory.write().vote = Some(vote);
         Ok(())
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, StorageError> {
-        Ok(self.memory().vote)
+        Ok(self.memory.read().vote)
     }
 
     /// Stores the value only in memory. The value goes to disk with the next entries. After a restart with an
@@ -113,7 +106,7 @@ impl RaftLogStorage<Types> for Log {
     /// A revision can't wait for that: a revoked token must stay revoked after a restart without a majority.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         let has_revision = {
-            let memory = self.memory();
+            let memory = self.memory.read();
             let later = memory.entries.range(next_index(memory.committed.as_ref())..);
             later.take_while(|(index, _)| **index < next_index(committed.as_ref())).any(|(_, entry)| {
                 matches!(&entry.payload, EntryPayload::Normal(c) if matches!(c.change, Change::Revise(_)))
@@ -122,12 +115,12 @@ impl RaftLogStorage<Types> for Log {
         if has_revision {
             self.on_disk(ErrorSubject::Logs, ErrorVerb::Write, move |s| s.append(&[], committed)).await?;
         }
-        self.memory_mut().committed = committed;
+        self.memory.write().committed = committed;
         Ok(())
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, StorageError> {
-        Ok(self.memory().committed)
+        Ok(self.memory.read().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: LogFlushed<Types>) -> Result<(), StorageError>
@@ -136,14 +129,14 @@ impl RaftLogStorage<Types> for Log {
         I::IntoIter: Send,
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let committed = self.memory().committed;
+        let committed = self.memory.read().committed;
         let as_json = |e: &Entry| serde_json::to_vec(e).map(|json| (e.log_id.index, json));
         let written = match entries.iter().map(as_json).collect::<Result<Vec<_>, _>>() {
             Ok(json) => self.store.run(move |store| store.append(&json, committed)).await,
             Err(e) => Err(io::Error::other(e)),
         };
         if written.is_ok() {
-            self.memory_mut().entries.extend(entries.into_iter().map(|e| (e.log_id.index, e)));
+            self.memory.write().entries.extend(entries.into_iter().map(|e| (e.log_id.index, e)));
         }
         callback.log_io_completed(written);
         Ok(())
@@ -152,13 +145,13 @@ impl RaftLogStorage<Types> for Log {
     async fn truncate(&mut self, id: LogId) -> Result<(), StorageError> {
         let subject = ErrorSubject::Log(id);
         self.on_disk(subject, ErrorVerb::Delete, move |s| s.truncate(id.index)).await?;
-        self.memory_mut().entries.split_off(&id.index);
+        self.memory.write().entries.split_off(&id.index);
         Ok(())
     }
 
     async fn purge(&mut self, id: LogId) -> Result<(), StorageError> {
         self.on_disk(ErrorSubject::Log(id), ErrorVerb::Delete, move |s| s.purge(&id)).await?;
-        let mut memory = self.memory_mut();
+        let mut memory = self.memory.write();
         memory.entries = memory.entries.split_off(&(id.index + 1));
         memory.purged = Some(id);
         Ok(())

@@ -1,10 +1,11 @@
 //! The replicated state machine: applies commands to the state and makes snapshots of it.
 
 use std::io::{self, Cursor};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use openraft::storage::RaftStateMachine;
 use openraft::{AnyError, EntryPayload, RaftSnapshotBuilder, Snapshot, StorageIOError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_protocol::ApplyOutcome;
 
@@ -133,7 +134,7 @@ impl RaftStateMachine<Types> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<Types>>, StorageError> {
-        let saved = self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let saved = self.snapshot.lock().clone();
         Ok(saved.map(as_snapshot))
     }
 }
@@ -172,7 +173,7 @@ async fn save_snapshot(
     let signature = saved.meta.signature();
     let slot = slot.clone();
     let done = store.run(move |store| {
-        let mut slot = slot.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut slot = slot.lock();
         if slot.as_ref().is_none_or(|current| current.meta.last_log_id <= saved.meta.last_log_id) {
             store.save_snapshot(&saved)?;
             *slot = Some(saved);

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use parking_lot::RwLock;
 use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -314,7 +315,7 @@ impl RaftStore {
 
     /// Closes the file. All later calls fail.
     pub(crate) fn close(&self) {
-        drop(self.db.write().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.db.write().take());
     }
 
     fn change(
@@ -324,7 +325,7 @@ impl RaftStore {
             &mut LogTable<'_>,
         ) -> Result<(), DbError>,
     ) -> Result<(), DbError> {
-        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        let db = self.db.read();
         // `Durability::Immediate` is redb's default: `commit()` returns after the fsync.
         let txn = db.as_ref().ok_or(DbError::Closed)?.begin_write()?;
         let count = {
@@ -348,7 +349,7 @@ impl RaftStore {
             &redb::ReadOnlyTable<u64, &'static [u8]>,
         ) -> Result<T, DbError>,
     ) -> Result<T, DbError> {
-        let db = self.db.read().unwrap_or_else(PoisonError::into_inner);
+        let db = self.db.read();
         let txn = db.as_ref().ok_or(DbError::Closed)?.begin_read()?;
         f(&txn.open_table(META)?, &txn.open_table(LOG)?)
     }

@@ -2,10 +2,12 @@
 
 use std::fmt;
 
+use derive_more::Display;
 use trine_protocol::{Epoch, NodeName};
 
 /// The kind of an endpoint.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Display)]
+#[display(rename_all = "lowercase")]
 pub enum EndpointKind {
     /// Leads to the primary.
     Writer,
@@ -14,16 +16,6 @@ pub enum EndpointKind {
     /// Leads to the database of its own node, whatever the role of this database is. New connections never
     /// wait.
     Instance,
-}
-
-impl fmt::Display for EndpointKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Writer => "writer",
-            Self::Reader => "reader",
-            Self::Instance => "instance",
-        })
-    }
 }
 
 /// The protocol of a session.

@@ -37,9 +37,9 @@ mod verification;
 mod versions;
 mod writer_probe;
 
-use std::fmt;
 use std::net::SocketAddr;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use trine_protocol::NodeName;
 pub use trine_protocol::{CopyState, PendingRestart, SyncSetting};
@@ -75,7 +75,7 @@ pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 
 /// The identity of a cluster's data. All copies that were made from each other have the same identity
 /// (PostgreSQL: the system identifier).
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize, Display)]
 #[serde(try_from = "String", into = "String")]
 pub struct CopyId(pub u64);
 
@@ -90,12 +90,6 @@ impl TryFrom<String> for CopyId {
 
     fn try_from(s: String) -> Result<Self, Self::Error> {
         s.parse().map(Self)
-    }
-}
-
-impl fmt::Display for CopyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }
 

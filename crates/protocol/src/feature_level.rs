@@ -1,7 +1,6 @@
 //! Which commands, calls and files every member of the cluster understands.
 
-use std::fmt;
-
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 /// A level of the commands, calls and files that a version of trine understands. A version knows its own
@@ -17,7 +16,9 @@ use serde::{Deserialize, Serialize};
 /// - No command is proposed that needs a higher level than the cluster has
 ///   ([`Command::level`](crate::Command::level)).
 /// - A node that does not know the cluster's level takes no part: its agent exits and changes nothing.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display,
+)]
 #[serde(transparent)]
 pub struct FeatureLevel(pub u32);
 
@@ -48,11 +49,5 @@ impl FeatureLevel {
     #[must_use]
     pub fn is_known(self) -> bool {
         self <= Self::NEWEST
-    }
-}
-
-impl fmt::Display for FeatureLevel {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
     }
 }

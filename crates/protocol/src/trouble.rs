@@ -1,15 +1,17 @@
 //! The parts of a trouble that reports, commands and events name. [`Trouble`](crate::Trouble) is the whole.
 
-use std::fmt;
-
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::NodeName;
 
 /// How much a trouble matters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema, Display,
+)]
 #[serde(rename_all = "snake_case")]
+#[display(rename_all = "lowercase")]
 pub enum TroubleSeverity {
     /// Good to know. Nobody has to do anything.
     Info,
@@ -17,16 +19,6 @@ pub enum TroubleSeverity {
     Warning,
     /// Clients are affected, or will be soon.
     Critical,
-}
-
-impl fmt::Display for TroubleSeverity {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Info => "info",
-            Self::Warning => "warning",
-            Self::Critical => "critical",
-        })
-    }
 }
 
 /// The result of one check that a node has made because of a trouble.

@@ -16,7 +16,7 @@ use super::entry::EntryKind;
 use super::node::{address, name};
 use super::parameters::{AT_START, FATAL, RELOADED};
 use super::plan::{Alteration, Chore};
-use super::world::{Machine, Shared, lock};
+use super::world::{Machine, Shared};
 
 type Attempt<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -51,7 +51,7 @@ impl Administrator {
         for turn in 0..u64::MAX {
             sleep(Duration::from_millis(100)).await;
             let (next, is_waiting) = {
-                let world = lock(&self.world);
+                let world = self.world.lock();
                 (world.alterations.front().copied(), world.unfinished.is_some())
             };
             let outcome = match next {
@@ -60,10 +60,10 @@ impl Administrator {
                 None => continue,
             };
             if outcome.is_err() && self.client.status().await.is_ok_and(|status| status.caution.is_some()) {
-                lock(&self.world).trace("the administrator resumes");
+                self.world.lock().trace("the administrator resumes");
                 let _ = self.client.request(&Request::Resume).await;
             }
-            let mut world = lock(&self.world);
+            let mut world = self.world.lock();
             let news = match outcome {
                 Ok(()) => {
                     next.and_then(|_| world.alterations.pop_front()).map(|a| format!("{a:?} is accepted"))
@@ -89,7 +89,7 @@ impl Administrator {
                 return Ok(self.client.rotate_secret(&serde_json::from_value(request)?).await.map(drop)?);
             }
             Chore::Upgrade => {
-                lock(&self.world).machines.iter_mut().for_each(|machine| machine.equipment.installed += 1);
+                self.world.lock().machines.iter_mut().for_each(|machine| machine.equipment.installed += 1);
                 self.upgrade(false).await
             }
             Chore::MajorUpgrade => {
@@ -97,7 +97,7 @@ impl Administrator {
                 self.upgrade(true).await
             }
             Chore::BreakVolume(i) => {
-                let mut world = lock(&self.world);
+                let mut world = self.world.lock();
                 world.machine(i).equipment.has_volume_failed = true;
                 world.machine(i).db.kill();
                 world.last_copies.forget();
@@ -121,7 +121,7 @@ impl Administrator {
                 self.client.rebuild(&RebuildRequest::new(node(i)?, true)).await.map(drop).map_err(Into::into)
             }
         };
-        tried_once.unwrap_or_else(|why| lock(&self.world).trace(format!("{chore:?} is refused: {why}")));
+        tried_once.unwrap_or_else(|why| self.world.lock().trace(format!("{chore:?} is refused: {why}")));
         Ok(())
     }
 
@@ -137,7 +137,7 @@ impl Administrator {
             }
         }
         // Its pause is announced.
-        lock(&self.world).last_copies.is_excused |= major;
+        self.world.lock().last_copies.is_excused |= major;
         Ok(self.client.upgrade(&request(UpgradeAction::Start)).await.map(drop)?)
     }
 
@@ -146,7 +146,7 @@ impl Administrator {
         if let Some(operation) = self.client.status().await?.operations.first() {
             return Err(operation.to_string().into());
         }
-        let any = |so: &dyn Fn(&Machine) -> bool| lock(&self.world).members().any(so);
+        let any = |so: &dyn Fn(&Machine) -> bool| self.world.lock().members().any(so);
         let last_password = |db: &Database| {
             db.log
                 .iter()
@@ -198,7 +198,7 @@ impl Administrator {
             .await?;
         sleep(Duration::from_millis(300)).await;
         let invitation = self.members(MemberChange::Invite { node }).await?.specification;
-        let mut world = lock(&self.world);
+        let mut world = self.world.lock();
         let machine = world.machine(i);
         (machine.is_member, machine.invitation) = (true, invitation);
         Ok(())
@@ -215,7 +215,7 @@ impl Administrator {
         {
             return answer.map(drop);
         }
-        lock(&self.world).machine(i).is_member = false;
+        self.world.lock().machine(i).is_member = false;
         Ok(())
     }
 
@@ -240,7 +240,7 @@ impl Administrator {
         if self.wanted.get(LEASE).is_some_and(|wanted| Some(wanted) != lease.as_ref()) {
             return Err(format!("the lease is {lease:?}").into());
         }
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let count = world.members().count();
         if (status.nodes.len(), status.sync.standbys.len() + 1) != (count, count) {
             return Err(

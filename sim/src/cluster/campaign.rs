@@ -3,8 +3,9 @@
 use std::fmt;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
 
 use super::conditions::RunConditions;
 use super::operations::draw_operations;
@@ -113,7 +114,7 @@ impl Campaign {
                 .into_iter()
                 .try_for_each(|w| w.join().unwrap_or_else(|_| Err(io::Error::other("a worker died"))))
         })?;
-        let mut sum = locked(&state).sum.clone();
+        let mut sum = state.lock().sum.clone();
         sum.took = began.elapsed();
         Ok(sum)
     }
@@ -128,7 +129,7 @@ impl Campaign {
     ) -> io::Result<()> {
         loop {
             let seed = {
-                let mut state = locked(state);
+                let mut state = state.lock();
                 let enough = !self.keep_going && !state.sum.failed.is_empty();
                 let stopped = enough || stop.load(Relaxed);
                 if state.next >= self.from.saturating_add(self.seeds) || stopped {
@@ -141,7 +142,7 @@ impl Campaign {
             let run = |plan: &Plan| runner.run_with(plan, &conditions);
             let outcome = run(&plan)?;
             let failure = self.failure(&run, &plan, &outcome)?;
-            let mut state = locked(state);
+            let mut state = state.lock();
             let sum = &mut state.sum;
             sum.runs += 1;
             sum.faults +=
@@ -183,10 +184,6 @@ impl Campaign {
         Ok((again.digest != outcome.digest)
             .then(|| format!("two runs differ, first in\n{}", difference(outcome, &again))))
     }
-}
-
-fn locked(state: &Mutex<CampaignState>) -> MutexGuard<'_, CampaignState> {
-    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[allow(clippy::cast_precision_loss, reason = "a rate for people")]

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -15,7 +16,7 @@ use trine_history::{OperationOutcome, Span};
 use trine_platform::{BoxStream, Network};
 
 use super::machine::network::SimNetwork;
-use super::world::{Shared, lock};
+use super::world::Shared;
 
 /// How long a client waits for a connection or an answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -59,11 +60,6 @@ pub(super) struct ServedWrite {
 /// The history, shared by all clients.
 pub(super) type SharedHistory = Arc<Mutex<ClientHistory>>;
 
-/// Locks the history.
-pub(super) fn lock_history(history: &SharedHistory) -> MutexGuard<'_, ClientHistory> {
-    history.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// A simulated client.
 pub(super) struct Client {
     pub(super) number: usize,
@@ -88,7 +84,7 @@ impl Client {
     pub(super) async fn run(mut self) {
         let network = SimNetwork::of(self.world.clone(), usize::MAX);
         let mut after: Option<usize> = None;
-        while !lock_history(&self.history).stop {
+        while !self.history.lock().stop {
             let standby = self.only_reads || (self.number == 0 && self.rng.random_bool(0.3));
             let endpoints = if standby { &self.readers } else { &self.writers };
             // After a failure, a driver tries the next address of its list. Behind a firewall, clients always
@@ -101,7 +97,7 @@ impl Client {
                 _ => None,
             };
             if !standby {
-                after = (served.is_none() || lock(&self.world).firewall.is_some()).then_some(node);
+                after = (served.is_none() || self.world.lock().firewall.is_some()).then_some(node);
             }
             let pause = self.rng.random_range(10..150);
             sleep(Duration::from_millis(pause)).await;
@@ -115,7 +111,7 @@ impl Client {
         let mut lines = BufReader::new(read).lines();
         let requests = if standby && !self.only_reads { 3 } else { 40 };
         for _ in 0..requests {
-            if lock_history(&self.history).stop {
+            if self.history.lock().stop {
                 return None;
             }
             let pause = self.rng.random_range(0..50);
@@ -127,16 +123,16 @@ impl Client {
                 ClientRequest::Write(key, value) => format!("write {key} {value}\n"),
                 ClientRequest::Read(key) => format!("read {key}\n"),
             };
-            let asked = lock(&self.world).now;
+            let asked = self.world.lock().now;
             let index = self.record_request(&request, asked);
             timeout(REQUEST_TIMEOUT, write.write_all(line.as_bytes())).await.ok()?.ok()?;
             let Ok(Ok(Some(answer))) = timeout(REQUEST_TIMEOUT, lines.next_line()).await else { return None };
-            let now = lock(&self.world).now;
+            let now = self.world.lock().now;
             if !self.record_answer(&request, index, asked, now, &answer, standby) {
                 return None;
             }
             if matches!(request, ClientRequest::Append(_)) {
-                lock_history(&self.history).writes.push(ServedWrite { client: self.number, node, at: now });
+                self.history.lock().writes.push(ServedWrite { client: self.number, node, at: now });
             }
         }
         Some(())
@@ -145,7 +141,7 @@ impl Client {
     fn next_request(&mut self) -> ClientRequest {
         let kind = self.rng.random_range(0..10);
         let key = self.rng.random_range(0..REGISTERS);
-        let mut history = lock_history(&self.history);
+        let mut history = self.history.lock();
         match kind {
             0..=4 => {
                 history.next += 1;
@@ -163,7 +159,7 @@ impl Client {
     /// Records a write before it is sent, because it may take effect from that moment. Returns the index of
     /// the entry.
     fn record_request(&self, request: &ClientRequest, asked: u64) -> usize {
-        let mut history = lock_history(&self.history);
+        let mut history = self.history.lock();
         let span = Span::unknown(asked);
         match *request {
             ClientRequest::Append(value) => {
@@ -189,7 +185,7 @@ impl Client {
         answer: &str,
         standby: bool,
     ) -> bool {
-        let mut history = lock_history(&self.history);
+        let mut history = self.history.lock();
         let words: Vec<&str> = answer.split(' ').collect();
         let number = |at: usize| words.get(at).and_then(|w| w.parse::<u64>().ok()).filter(|n| *n > 0);
         let outcome = if words.first() == Some(&"refused") {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tokio::sync::watch;
-use trine_engine_core::{CopyState, EpochHistory, Fork, ProcessState, Role};
+use trine_engine_core::{CopyId, CopyState, EpochHistory, Fork, Inspection, ProcessState, Role};
 use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
 use super::entry::{Entry, EntryKind};
@@ -129,6 +129,19 @@ impl Database {
 
     pub(super) fn is_running(&self) -> bool {
         *self.process.borrow() == ProcessState::Running
+    }
+
+    /// What all products show alike. Only a database that answers has a role.
+    pub(super) fn inspect(&mut self, now: u64) -> Inspection {
+        let mut seen = Inspection::of(self.copy, *self.process.borrow());
+        seen.identity = self.id.map(CopyId);
+        if self.is_running() && self.faults.hung {
+            seen.process = ProcessState::Hung;
+            seen.silent = std::time::Duration::from_nanos(now.saturating_sub(self.last_answer));
+        } else if self.is_running() {
+            (self.last_answer, seen.role) = (now, Some(self.role));
+        }
+        seen
     }
 
     pub(super) fn is_primary(&self) -> bool {

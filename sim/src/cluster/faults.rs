@@ -1,7 +1,6 @@
 //! Starts and ends the faults of a run.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use trine_api::Request;
@@ -11,11 +10,11 @@ use super::node::{address, name};
 use super::plan::{Alteration, Chore, DiskLie, Fault, Step, TargetNode};
 use super::product::Product;
 use super::simulation::Simulation;
-use super::world::{MS, lock};
+use super::world::MS;
 
 impl Simulation<'_> {
     fn resolve_target(&self, who: TargetNode) -> usize {
-        let world = lock(&self.world);
+        let world = self.world.lock();
         let leading = world.machines.iter().enumerate().filter(|(_, m)| m.db.is_primary());
         let primary = leading.max_by_key(|(_, m)| m.db.epoch).map_or(0, |(i, _)| i);
         match who {
@@ -63,7 +62,7 @@ impl Simulation<'_> {
         };
         let text = format!("FAULT for {} ms: {:?} (n{})", step.lasts, step.fault, i + 1);
         let now = {
-            let mut world = lock(&self.world);
+            let mut world = self.world.lock();
             world.trace(text);
             match step.fault {
                 Switchover(_) | Failover | Fault::Alter(Alteration::Add(_)) => {
@@ -80,7 +79,7 @@ impl Simulation<'_> {
                 if lie != DiskLie::LostWrite {
                     self.power_off(i);
                 }
-                lock(&self.world).lie(i, lie);
+                self.world.lock().lie(i, lie);
             }
             AllOff(last, later) => {
                 (0..self.plan.nodes).for_each(|i| self.power_off(i));
@@ -89,25 +88,25 @@ impl Simulation<'_> {
                 self.active.push((now + step.lasts * MS, step, i));
             }
             AgentKilled(_) => self.agent_down(i),
-            DatabaseKilled(_) => lock(&self.world).machine(i).db.kill(),
+            DatabaseKilled(_) => self.world.lock().machine(i).db.kill(),
             RefusesStart(_, times) => {
-                let mut world = lock(&self.world);
+                let mut world = self.world.lock();
                 let db = &mut world.machine(i).db;
                 db.faults.failing_starts = times;
                 db.kill();
             }
-            ReaderBlocks(_) => lock(&self.world).begin_blocking_reader(i),
-            ForeignReceiver(_) => lock(&self.world).begin_foreign_receiver(i),
-            LogReset(_) => lock(&self.world).machine(i).db.semi.log_reset_requested = true,
+            ReaderBlocks(_) => self.world.lock().begin_blocking_reader(i),
+            ForeignReceiver(_) => self.world.lock().begin_foreign_receiver(i),
+            LogReset(_) => self.world.lock().machine(i).db.semi.log_reset_requested = true,
             // In MySQL the commits continue to wait.
             WaitsCancelled if self.plan.product == Product::MySql => {}
             WaitsCancelled => {
-                for machine in lock(&self.world).machines.iter_mut().filter(|m| m.db.is_primary()) {
+                for machine in self.world.lock().machines.iter_mut().filter(|m| m.db.is_primary()) {
                     machine.db.cancelled = machine.db.log.len();
                     machine.db.traced = machine.db.log.len();
                 }
             }
-            WallClock(_, by) => lock(&self.world).machine(i).clock.set_wall(by),
+            WallClock(_, by) => self.world.lock().machine(i).clock.set_wall(by),
             Lossy(permille) => self.sim.set_fail_rate(f64::from(permille) / 1000.0),
             Switchover(to) => self.queue_request(Request::Switchover { to: to.and_then(name) }),
             Failover => self.queue_request(Request::Failover { to: None }),
@@ -122,7 +121,7 @@ impl Simulation<'_> {
                     self.queue_request(Request::Rebuild { node });
                 }
             }
-            Fault::Alter(alteration) => lock(&self.world).alterations.push_back(Chore::Alter(alteration)),
+            Fault::Alter(alteration) => self.world.lock().alterations.push_back(Chore::Alter(alteration)),
             Paused => self.queue_request(Request::Pause { reason: "a simulation".to_owned() }),
             AgentFrozen(_) | MachineFrozen(_) | DatabaseHangs(_) | DiskSlow(..) | DiskHangs(_)
             | DiskFull(_) | SlowReplay(_) | Isolated(_) | Deaf(_) | Mute(_) | AgentsCut(_)
@@ -133,7 +132,7 @@ impl Simulation<'_> {
     }
 
     fn queue_request(&self, request: Request) {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner).push_back(request);
+        self.requests.lock().push_back(request);
     }
 
     /// Ends the faults whose time is over.
@@ -145,12 +144,12 @@ impl Simulation<'_> {
             return;
         }
         for (_, step, i) in over {
-            lock(&self.world).trace(format!("over: {:?} (n{})", step.fault, i + 1));
+            self.world.lock().trace(format!("over: {:?} (n{})", step.fault, i + 1));
             match step.fault {
                 Fault::PowerOff(_) | Fault::DiskLies(..) => self.power_on(i),
                 Fault::Wiped(_) => {
                     let wiped = {
-                        let mut world = lock(&self.world);
+                        let mut world = self.world.lock();
                         let machine = world.machine(i);
                         // Another fault may have ended meanwhile and switched the machine on.
                         let off = !machine.on;
@@ -170,12 +169,12 @@ impl Simulation<'_> {
                     self.sim.set_fail_rate(0.0);
                     self.links.repair(&self.sim);
                 }
-                Fault::RefusesStart(..) => lock(&self.world).machine(i).db.faults.failing_starts = 0,
-                Fault::ReaderBlocks(_) => lock(&self.world).machine(i).db.blocking_reader = false,
+                Fault::RefusesStart(..) => self.world.lock().machine(i).db.faults.failing_starts = 0,
+                Fault::ReaderBlocks(_) => self.world.lock().machine(i).db.blocking_reader = false,
                 Fault::ForeignReceiver(_) => {
-                    lock(&self.world).machine(i).db.foreign_receiver = ForeignReceiver::Absent;
+                    self.world.lock().machine(i).db.foreign_receiver = ForeignReceiver::Absent;
                 }
-                Fault::LogReset(_) => lock(&self.world).machine(i).db.semi.log_reset_requested = false,
+                Fault::LogReset(_) => self.world.lock().machine(i).db.semi.log_reset_requested = false,
                 Fault::Paused => self.queue_request(Request::Resume),
                 _ => {}
             }
@@ -185,7 +184,7 @@ impl Simulation<'_> {
 
     /// Sets the state of the world to the result of all active faults.
     fn apply_faults(&mut self) {
-        let mut world = lock(&self.world);
+        let mut world = self.world.lock();
         let faults: Vec<(Fault, usize)> = self.active.iter().map(|(_, s, i)| (s.fault, *i)).collect();
         let any = |i: usize, is: fn(Fault) -> bool| faults.iter().any(|(f, k)| *k == i && is(*f));
         let mut still = BTreeSet::new();
@@ -272,25 +271,25 @@ impl Simulation<'_> {
 
     fn power_off(&mut self, i: usize) {
         self.agent_down(i);
-        lock(&self.world).power_off(i);
+        self.world.lock().power_off(i);
     }
 
     fn power_on(&mut self, i: usize) {
-        lock(&self.world).machine(i).on = true;
+        self.world.lock().machine(i).on = true;
         self.agent_up(i);
     }
 
     fn agent_down(&mut self, i: usize) {
         if self.down.insert(i) {
-            lock(&self.world).machine(i).agent_up = false;
+            self.world.lock().machine(i).agent_up = false;
             self.sim.crash(address(i));
         }
     }
 
     fn agent_up(&mut self, i: usize) {
-        let on = lock(&self.world).machine(i).on;
+        let on = self.world.lock().machine(i).on;
         if on && self.down.remove(&i) {
-            lock(&self.world).machine(i).agent_up = true;
+            self.world.lock().machine(i).agent_up = true;
             self.sim.bounce(address(i));
         }
     }

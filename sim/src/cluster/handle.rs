@@ -1,6 +1,5 @@
 //! The agent's access to one node's simulated database: the common part of all engines.
 
-use std::fmt;
 use std::io;
 use std::time::Duration;
 
@@ -18,7 +17,7 @@ use super::database::Database;
 use super::entry::EntryKind;
 use super::plan::InjectedBug;
 use super::session;
-use super::world::{Shared, World, lock};
+use super::world::{Shared, World};
 
 /// How often to check whether an operation is complete.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -30,22 +29,17 @@ const INSPECTION_TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) const MAJOR_VERSIONS: (u32, u32) = (17, 18);
 
 /// The database of one node.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("{i}")]
 pub(super) struct DatabaseHandle {
     pub(super) world: Shared,
     /// The index of the node.
     pub(super) i: usize,
 }
 
-impl fmt::Debug for DatabaseHandle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.i)
-    }
-}
-
 impl DatabaseHandle {
     pub(super) fn with<T>(&self, f: impl FnOnce(&mut World, usize) -> T) -> T {
-        f(&mut lock(&self.world), self.i)
+        f(&mut self.world.lock(), self.i)
     }
 
     /// Waits for a random time between `least` and `most` milliseconds, and for as long as the agent or its

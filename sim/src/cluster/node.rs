@@ -23,7 +23,7 @@ use super::machine::network::SimNetwork;
 use super::plan::Plan;
 use super::postgres::engine::SimEngine;
 use super::semisync::SemiSyncEngine;
-use super::world::{Shared, lock};
+use super::world::Shared;
 
 /// The cluster's identity.
 const CLUSTER: &str = "simulated";
@@ -158,13 +158,13 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
         notify: std::collections::BTreeMap::new(),
     };
     let (clock, disk, semisync) = {
-        let mut world = lock(&world);
+        let mut world = world.lock();
         let semisync = world.product.is_semisync();
         let machine = world.machine(i);
         (machine.clock.clone(), machine.disk.clone(), semisync)
     };
     loop {
-        let invitation = lock(&world).machine(i).invitation.clone();
+        let invitation = world.lock().machine(i).invitation.clone();
         let is_new = !is_founder && matches!(disk.read(SPECIFICATION_FILE), Ok(None));
         let is_ready = match invitation.filter(|_| is_new) {
             Some(invitation) => disk.write(SPECIFICATION_FILE, &serde_json::to_vec(&invitation)?).is_ok(),
@@ -205,8 +205,8 @@ pub(super) async fn run(config: Config, world: Shared, i: usize, is_founder: boo
             let _ = trine_agent::prepare_restart(&disk, why);
         }
         if let Err(error) = ended {
-            lock(&world).trace(format!("the agent of {} ends: {error}", config.node));
-            if !lock(&world).machine(i).is_member && error.to_string().contains("is not a member") {
+            world.lock().trace(format!("the agent of {} ends: {error}", config.node));
+            if !world.lock().machine(i).is_member && error.to_string().contains("is not a member") {
                 // The administrator disables the agent of a removed machine.
                 std::future::pending::<()>().await;
             }

@@ -2,16 +2,17 @@
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::sleep;
 use trine_api::{Client, Request};
 
-use super::client::{SharedHistory, lock_history};
+use super::client::SharedHistory;
 use super::machine::network::SimNetwork;
 use super::node::{TOKEN, address};
-use super::world::{Shared, lock};
+use super::world::Shared;
 
 /// The answer to a second request to resume.
 const NOT_PAUSED: &str = "automatic repair is not paused";
@@ -29,18 +30,18 @@ pub(super) async fn run(
 ) {
     let client = match client(&ca, nodes) {
         Ok(client) => client,
-        Err(error) => return lock(&world).report_violation(format!("there is no operator: {error}")),
+        Err(error) => return world.lock().report_violation(format!("there is no operator: {error}")),
     };
-    while !lock_history(&history).stop {
-        let next = requests.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
+    while !history.lock().stop {
+        let next = requests.lock().pop_front();
         if let Some(request) = next {
             let answer = client.request(&request).await;
             let failed = answer.is_err();
             let text = answer.map_or_else(|error| error.to_string(), |accepted| accepted.message);
-            lock(&world).trace(format!("the operator asks {request:?}: {text}"));
+            world.lock().trace(format!("the operator asks {request:?}: {text}"));
             // An operator who has paused the repair repeats the request to resume until it succeeds.
             if failed && request == Request::Resume && !text.contains(NOT_PAUSED) {
-                requests.lock().unwrap_or_else(PoisonError::into_inner).push_front(request);
+                requests.lock().push_front(request);
             }
         }
         sleep(Duration::from_millis(20)).await;

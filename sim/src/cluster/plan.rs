@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use derive_more::Display;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
@@ -155,7 +156,8 @@ pub enum Chore {
 }
 
 /// A fault in a plan, with its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, Display)]
+#[display("at {at:>6} ms for {lasts:>5} ms: {fault:?}")]
 pub struct Step {
     /// When the fault begins, in milliseconds since the cluster first opened.
     pub at: u64,
@@ -467,12 +469,6 @@ fn random_fault(nodes: usize, rng: &mut StdRng) -> Fault {
             true => Fault::Rebuild(node),
             false => Fault::Paused,
         },
-    }
-}
-
-impl fmt::Display for Step {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "at {:>6} ms for {:>5} ms: {:?}", self.at, self.lasts, self.fault)
     }
 }
 

@@ -18,7 +18,7 @@ use tokio::time::sleep;
 use trine_engine_core::Role;
 
 use super::entry::EntryKind;
-use super::world::{Shared, World, lock};
+use super::world::{Shared, World};
 
 /// The result of one step of a request.
 enum RequestState {
@@ -51,8 +51,8 @@ pub(super) async fn serve(world: Shared, i: usize, run_id: u64, stream: DuplexSt
 }
 
 async fn wait_for_end(world: &Shared, i: usize, run_id: u64) {
-    let mut process = lock(world).machine(i).db.process.subscribe();
-    while lock(world).machine(i).db.run_id == run_id {
+    let mut process = world.lock().machine(i).db.process.subscribe();
+    while world.lock().machine(i).db.run_id == run_id {
         if process.changed().await.is_err() {
             return;
         }
@@ -61,7 +61,7 @@ async fn wait_for_end(world: &Shared, i: usize, run_id: u64) {
 
 async fn answer(world: &Shared, i: usize, run_id: u64, line: &str) -> Option<String> {
     let place = loop {
-        let step = step(&mut lock(world), i, run_id, line);
+        let step = step(&mut world.lock(), i, run_id, line);
         match step {
             RequestState::Answer(answer) => return Some(answer),
             RequestState::Wait(place) => break place,
@@ -71,7 +71,7 @@ async fn answer(world: &Shared, i: usize, run_id: u64, line: &str) -> Option<Str
     };
     loop {
         {
-            let mut world = lock(world);
+            let mut world = world.lock();
             let db = &world.machine(i).db;
             if db.run_id != run_id {
                 return None;

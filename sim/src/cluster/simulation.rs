@@ -4,10 +4,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
@@ -15,7 +16,7 @@ use trine_config::Ports;
 use turmoil::Sim;
 
 use super::administrator::Administrator;
-use super::client::{Client, SharedHistory, lock_history};
+use super::client::{Client, SharedHistory};
 use super::conditions::RunConditions;
 use super::database::Database;
 use super::machine::clock::SimClock;
@@ -27,7 +28,7 @@ use super::operator::RequestQueue;
 use super::plan::{Fault, Plan, Step};
 use super::semisync::epoch_of_log;
 use super::trace::Trace;
-use super::world::{MS, Machine, Shared, World, lock};
+use super::world::{MS, Machine, Shared, World};
 use super::{checks, node, operator, trace};
 
 /// How long the cluster may take to open at the start, in milliseconds.
@@ -144,7 +145,7 @@ impl<'a> Simulation<'a> {
             sim.host(address(i), move || {
                 let (config, world) = (config.clone(), world.clone());
                 async move {
-                    trace::set_current_node(format!("{}{}", lock(&world).trace.prefix(), config.node));
+                    trace::set_current_node(format!("{}{}", world.lock().trace.prefix(), config.node));
                     node::run(config, world, i, is_founder).await
                 }
             });
@@ -201,25 +202,24 @@ impl<'a> Simulation<'a> {
     pub(super) fn run(mut self) -> RunOutcome {
         let failures = match self.run_plan() {
             Ok(()) => {
-                let mut history = lock_history(&self.history);
+                let mut history = self.history.lock();
                 if self.conditions.clocks_stop {
                     history.forget_reads();
                 }
                 if self.conditions.strong_reads.is_some() {
-                    checks::check_strong_reads(&mut lock(&self.world), &history);
+                    checks::check_strong_reads(&mut self.world.lock(), &history);
                 }
-                checks::check_run(&lock(&self.world), &history, self.plan)
+                checks::check_run(&self.world.lock(), &history, self.plan)
             }
             Err(why) => {
-                let mut failures = lock(&self.world).violations.clone();
+                let mut failures = self.world.lock().violations.clone();
                 failures.push(why);
                 failures
             }
         };
-        let acknowledged =
-            lock_history(&self.history).appends.iter().filter(|a| a.span.is_answered()).count() as u64;
+        let acknowledged = self.history.lock().appends.iter().filter(|a| a.span.is_answered()).count() as u64;
         let (epoch, now) = {
-            let world = lock(&self.world);
+            let world = self.world.lock();
             let epoch = |db: &Database| match self.plan.product.is_semisync() {
                 true => epoch_of_log(&db.log),
                 false => db.timeline(),
@@ -235,10 +235,10 @@ impl<'a> Simulation<'a> {
 
     fn run_plan(&mut self) -> Result<(), String> {
         self.run_until(OPEN_TIMEOUT_MS, |s| {
-            lock_history(&s.history).served.len() == CLIENTS && checks::is_healthy(&lock(&s.world))
+            s.history.lock().served.len() == CLIENTS && checks::is_healthy(&s.world.lock())
         })
-        .map_err(|()| format!("it does not open: {}", checks::describe(&lock(&self.world))))?;
-        let opened = lock(&self.world).now;
+        .map_err(|()| format!("it does not open: {}", checks::describe(&self.world.lock())))?;
+        let opened = self.world.lock().now;
         self.opened_ms = opened / MS;
         let mut steps: VecDeque<Step> = self.plan.steps.iter().copied().collect();
         let mut chores: VecDeque<_> = self.conditions.chores.iter().flatten().copied().collect();
@@ -247,29 +247,29 @@ impl<'a> Simulation<'a> {
             self.conditions.firewall.map(|(rule, a, b)| (rule, opened + a * MS, opened + b * MS));
         let end =
             (opened + self.plan.duration_ms() * MS).max(firewall.map_or(0, |(.., until)| until + 10 * MS));
-        while lock(&self.world).now < end || !chores.is_empty() {
-            let now = lock(&self.world).now;
+        while self.world.lock().now < end || !chores.is_empty() {
+            let now = self.world.lock().now;
             while let Some(step) = steps.front().copied().filter(|s| opened + s.at * MS <= now) {
                 steps.pop_front();
                 self.begin_fault(step);
             }
             while let Some((_, chore)) = chores.front().copied().filter(|(at, _)| opened + at * MS <= now) {
                 chores.pop_front();
-                lock(&self.world).alterations.push_back(chore);
+                self.world.lock().alterations.push_back(chore);
             }
             while let Some((_, i, factor)) = strains.next_if(|(at, ..)| opened + at * MS <= now) {
-                let mut world = lock(&self.world);
+                let mut world = self.world.lock();
                 world.machine(*i).clock.set_strain(*factor);
                 world.trace(format!("load slows n{} by the factor {factor}", i + 1));
             }
             self.end_expired_faults(now);
-            lock(&self.world).firewall = firewall.filter(|(_, from, _)| *from <= now).map(|(rule, ..)| rule);
+            self.world.lock().firewall = firewall.filter(|(_, from, _)| *from <= now).map(|(rule, ..)| rule);
             if let Some((rule, from, until)) = firewall.take_if(|(.., until)| *until <= now)
                 && let Some(max_pause_ms) = self.conditions.max_pause_ms
             {
-                let history = lock_history(&self.history);
+                let history = self.history.lock();
                 checks::check_service(
-                    &mut lock(&self.world),
+                    &mut self.world.lock(),
                     &history,
                     rule.node(),
                     from..until,
@@ -278,31 +278,31 @@ impl<'a> Simulation<'a> {
             }
             self.tick()?;
         }
-        lock(&self.world).trace("everything is mended");
+        self.world.lock().trace("everything is mended");
         self.end_expired_faults(u64::MAX);
-        lock(&self.world).machines.iter().for_each(|machine| machine.clock.set_strain(1));
+        self.world.lock().machines.iter().for_each(|machine| machine.clock.set_strain(1));
         self.sim.set_fail_rate(0.0);
         self.links.repair(&self.sim);
-        let mended = lock(&self.world).now;
+        let mended = self.world.lock().now;
         self.run_until(RECOVERY_TIMEOUT_MS, |s| {
-            let served = lock_history(&s.history).served.values().filter(|asked| **asked > mended).count();
-            let world = lock(&s.world);
+            let served = s.history.lock().served.values().filter(|asked| **asked > mended).count();
+            let world = s.world.lock();
             served == CLIENTS
                 && world.alterations.is_empty()
                 && world.unfinished.is_none()
                 && checks::is_healthy(&world)
         })
-        .map_err(|()| format!("it does not come back: {}", checks::describe(&lock(&self.world))))?;
-        lock_history(&self.history).stop = true;
-        let quiet = |s: &mut Self| checks::copies_are_equal(&lock(&s.world));
+        .map_err(|()| format!("it does not come back: {}", checks::describe(&self.world.lock())))?;
+        self.history.lock().stop = true;
+        let quiet = |s: &mut Self| checks::copies_are_equal(&s.world.lock());
         self.run_until(10_000, quiet).map_err(|()| "the copies do not become equal".to_owned())
     }
 
     /// Runs the simulation until the condition is true, at most for this many milliseconds.
     fn run_until(&mut self, ms: u64, so: impl Fn(&mut Self) -> bool) -> Result<(), ()> {
-        let end = lock(&self.world).now + ms * MS;
+        let end = self.world.lock().now + ms * MS;
         while !so(self) {
-            if lock(&self.world).now > end || self.tick().is_err() {
+            if self.world.lock().now > end || self.tick().is_err() {
                 return Err(());
             }
         }
@@ -311,7 +311,7 @@ impl<'a> Simulation<'a> {
 
     pub(super) fn tick(&mut self) -> Result<(), String> {
         let now = {
-            let mut world = lock(&self.world);
+            let mut world = self.world.lock();
             (0..TICK_MS).for_each(|_| world.tick());
             if self.conditions.chores.is_some() {
                 world.check_last_copies();

@@ -4,8 +4,9 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{self, Write as _};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Metadata, Subscriber, span};
@@ -60,7 +61,7 @@ impl Trace {
 
     /// Adds a line.
     pub(super) fn line(&self, now: u64, who: &str, text: &str) {
-        let mut inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut inner = self.inner.lock();
         inner.now = now;
         let line = format!("{:>7}.{:03} {}{who:<5} {text}", now / 1_000_000, now / 1000 % 1000, self.prefix);
         // FNV-1a. The hash need not be safe against attacks.
@@ -75,13 +76,13 @@ impl Trace {
 
     /// Returns the lines.
     pub(super) fn text(&self) -> String {
-        let inner = self.inner.lock().unwrap_or_else(PoisonError::into_inner);
+        let inner = self.inner.lock();
         inner.lines.iter().fold(String::new(), |text, line| text + line + "\n")
     }
 
     /// Returns the hash of all lines. Equal lines give an equal hash.
     pub(super) fn digest(&self) -> u64 {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).digest
+        self.inner.lock().digest
     }
 
     /// Adds everything that this thread logs, down to `level`, to the trace, until the guard is dropped.
@@ -92,7 +93,7 @@ impl Trace {
 
     /// Sets the time of the messages that are logged from now on.
     pub(super) fn set_time(&self, now: u64) {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner).now = now;
+        self.inner.lock().now = now;
     }
 }
 
@@ -142,7 +143,7 @@ impl Subscriber for TraceSubscriber {
         let Some((trace, _)) = here.filter(|(_, level)| event.metadata().level() <= level) else { return };
         let mut text = EventText(String::new());
         event.record(&mut text);
-        let now = trace.inner.lock().unwrap_or_else(PoisonError::into_inner).now;
+        let now = trace.inner.lock().now;
         let who = current_node();
         trace.line(now, &who, &format!("{} {}", event.metadata().level(), text.0));
     }

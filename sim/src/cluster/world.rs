@@ -3,9 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use rand::RngExt;
 use rand::rngs::StdRng;
 use trine_engine_core::{CopyId, EpochHistory, ProcessState};
@@ -123,11 +124,6 @@ pub(super) struct World {
 
 /// The world, shared by all simulated parts. There is only one thread, so nothing ever waits for the lock.
 pub(super) type Shared = Arc<Mutex<World>>;
-
-/// Locks the world. Nothing else happens while it is locked.
-pub(super) fn lock(world: &Shared) -> MutexGuard<'_, World> {
-    world.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 impl World {
     pub(super) fn new(rng: StdRng, machines: Vec<Machine>, time: Arc<AtomicU64>, trace: Trace) -> Self {

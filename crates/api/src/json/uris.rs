@@ -1,14 +1,14 @@
 //! The JSON of the connection strings.
 
-use std::fmt;
-
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::{Deserialize, Serialize};
 use trine_config::TlsScheme;
 
 /// Connection strings for the database's clients. They contain the user, the password and the nodes'
 /// addresses.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema, derive_more::Debug)]
+// The URIs contain the password.
+#[debug("Uris(…)")]
 pub struct Uris {
     /// Leads to the primary. The primary's own address comes first.
     pub writer: String,
@@ -157,13 +157,6 @@ impl Uris {
             format!("postgresql://{user}:{password}@{}/{database}?target_session_attrs=any", hosts.join(","))
         };
         Self::new(vec![uri(writer)], vec![uri(reader)])
-    }
-}
-
-/// Hides the password in logs.
-impl fmt::Debug for Uris {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Uris(…)")
     }
 }
 

@@ -6,10 +6,11 @@
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
+use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs};
 
+use derive_more::Display;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use trine_config::CONFIG_FILE;
 
@@ -30,21 +31,12 @@ pub(crate) struct Process {
 }
 
 /// The part of a node that a process belongs to.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Display)]
+#[display(rename_all = "lowercase")]
 pub(crate) enum Component {
     Agent,
     Guard,
     Database,
-}
-
-impl fmt::Display for Component {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Agent => "agent",
-            Self::Guard => "guard",
-            Self::Database => "database",
-        })
-    }
 }
 
 impl Process {

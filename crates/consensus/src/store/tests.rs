@@ -1,7 +1,7 @@
-use std::sync::Mutex;
 use std::{fs, panic, thread};
 
 use openraft::{CommittedLeaderId, EntryPayload};
+use parking_lot::Mutex;
 use trine_platform::{DiskError, FileDisk, is_panic_contained};
 use trine_protocol::{Change, Command};
 
@@ -223,7 +223,7 @@ fn a_panic_about_a_damaged_file_does_not_end_the_agent() {
     let (hook_seen, usual) = (seen.clone(), panic::take_hook());
     panic::set_hook(Box::new(move |info| {
         if thread::current().id() == here {
-            hook_seen.lock().unwrap().push(is_panic_contained());
+            hook_seen.lock().push(is_panic_contained());
         } else {
             usual(info);
         }
@@ -231,7 +231,7 @@ fn a_panic_about_a_damaged_file_does_not_end_the_agent() {
     let opened = RaftStore::open(Arc::new(disk), "c1", &node());
     drop(panic::take_hook());
     assert!(matches!(opened, Err(RaftLogError::Damaged { .. })), "{opened:?}");
-    assert_eq!(*seen.lock().unwrap(), [true]);
+    assert_eq!(*seen.lock(), [true]);
 }
 
 /// The entries after the new level can't be read. They must not be reported as damaged.

@@ -4,8 +4,7 @@
 //! The marks of a placeholder are in its definition. So they survive a crash, a backup, `rename table` and
 //! `create table … like`.
 
-use std::fmt;
-
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 use trine_engine_core::EngineError;
 
@@ -32,16 +31,11 @@ pub(super) const SESSION: &str = "set names utf8mb4, session time_zone = '+00:00
     /*M! , check_constraint_checks = 0, system_versioning_alter_history = keep, \
     enforce_storage_engine = null */";
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize, Display)]
+#[display("{schema}.{name}")]
 pub(super) struct Table {
     pub(super) schema: String,
     pub(super) name: String,
-}
-
-impl fmt::Display for Table {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.schema, self.name)
-    }
 }
 
 pub(super) struct Definition {

@@ -76,13 +76,9 @@ impl Receiver {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("MemoryNetwork")]
 struct MemoryNetwork(Arc<Receiver>);
-
-impl std::fmt::Debug for MemoryNetwork {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("MemoryNetwork")
-    }
-}
 
 #[async_trait]
 impl Network for MemoryNetwork {

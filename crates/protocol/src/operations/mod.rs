@@ -8,8 +8,7 @@ mod outside_stop;
 mod readiness;
 mod upgrade;
 
-use std::fmt;
-
+use derive_more::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +21,8 @@ pub use upgrade::{UpgradeOrder, UpgradeStage, upgrade_order};
 use crate::{ClusterState, NodeName, OperatorRequest, Record, SiteStage};
 
 /// Work that changes the cluster, and has not ended.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Display)]
+#[display("{text}")]
 pub struct PlannedOperation {
     /// What it is.
     pub kind: OperationKind,
@@ -160,11 +160,5 @@ impl OperationKind {
     /// Whether the rollout takes the steps of this kind.
     pub(crate) fn is_rolled_out(self) -> bool {
         matches!(self, Self::Settings | Self::Members | Self::Upgrade)
-    }
-}
-
-impl fmt::Display for PlannedOperation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }

@@ -8,6 +8,7 @@ mod rule;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use derive_more::Display;
 use serde::{Deserialize, Serialize};
 
 pub use rule::{NextReplacement, ReplacementPolicy, ReplacementReports, ReplacementRule, check_other_copies};
@@ -15,8 +16,9 @@ pub use rule::{NextReplacement, ReplacementPolicy, ReplacementReports, Replaceme
 use crate::{NodeName, SpecificationEdit};
 
 /// What can be replaced. Of several failed parts, the first is replaced first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 #[serde(rename_all = "snake_case")]
+#[display(rename_all = "lowercase")]
 pub enum ReplacedPart {
     /// The whole machine. The disk with the agent's state counts as the machine, because it holds the vote.
     Machine,
@@ -54,8 +56,9 @@ pub struct Replacement {
 }
 
 /// Why a part is replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize, Display)]
 #[serde(rename_all = "snake_case")]
+#[display(rename_all = "lowercase")]
 pub enum ReplacementReason {
     /// A disk gives errors, is read-only, hangs or has vanished.
     Failed,
@@ -143,26 +146,6 @@ pub struct ProbedDisk {
 impl Replacements {
     pub(crate) fn is_unused(&self) -> bool {
         *self == Self::default()
-    }
-}
-
-impl fmt::Display for ReplacedPart {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Machine => "machine",
-            Self::Data => "data",
-            Self::Log => "log",
-        })
-    }
-}
-
-impl fmt::Display for ReplacementReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Failed => "failed",
-            Self::Slow => "slow",
-            Self::Lost => "lost",
-        })
     }
 }
 

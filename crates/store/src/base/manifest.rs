@@ -1,8 +1,8 @@
 //! The description of a complete base backup.
 
-use std::fmt;
 use std::ops::Range;
 
+use derive_more::Display;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use trine_protocol::Position;
@@ -14,7 +14,7 @@ use crate::keyring::random_hex;
 
 /// The id of a base backup: the time of its start in milliseconds since the Unix epoch, and random digits.
 /// Ids sort by this time.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, Display)]
 pub struct BackupId(String);
 
 impl BackupId {
@@ -37,12 +37,6 @@ impl BackupId {
     /// The name of an object of the backup `id`, in the chain that begins with this backup.
     pub(super) fn data_name(&self, id: &Self, kind: &str, number: u32) -> String {
         format!("{DATA}/{self}/{id}/{kind}-{number}")
-    }
-}
-
-impl fmt::Display for BackupId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&self.0)
     }
 }
 

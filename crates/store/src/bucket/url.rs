@@ -1,11 +1,11 @@
 //! The address of a store.
 
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use derive_more::Display;
 use url::Url;
 
 use super::Bucket;
@@ -25,7 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 ///
 /// The credentials are not a part of the address. They come from the provider's usual variables (`AWS_…`,
 /// `AZURE_…`, `GOOGLE_…`), from an AWS profile, or from the role of the machine.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{text}")]
 pub struct StoreUrl {
     text: String,
     location: Location,
@@ -174,12 +175,6 @@ impl StoreUrl {
             Location::Directory(_) => Arc::new(MountedBucket { place: self.text.clone(), files: bucket }),
             _ => bucket,
         })
-    }
-}
-
-impl fmt::Display for StoreUrl {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

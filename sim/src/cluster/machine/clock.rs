@@ -1,6 +1,5 @@
 //! Simulated clocks with different offsets and rates. A clock can be frozen.
 
-use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU32, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
@@ -12,7 +11,8 @@ use trine_protocol::{Moment, Patience};
 const NOT_FROZEN: u64 = u64::MAX;
 
 /// The clock of one machine. Clones share the same clock.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SimClock")]
 pub(in crate::cluster) struct SimClock {
     inner: Arc<ClockState>,
 }
@@ -79,12 +79,6 @@ impl SimClock {
     /// Changes the wall clock by this many milliseconds.
     pub(in crate::cluster) fn set_wall(&self, by_ms: i64) {
         self.inner.wall.fetch_add(by_ms, Relaxed);
-    }
-}
-
-impl fmt::Debug for SimClock {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SimClock")
     }
 }
 

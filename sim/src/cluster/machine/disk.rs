@@ -1,14 +1,14 @@
 //! A simulated disk. Synced data survives a power loss; other data may be lost in part.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::future::Future;
 use std::io;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use trine_platform::{Blocking, Disk, DiskError};
@@ -18,7 +18,8 @@ use trine_platform::{Blocking, Disk, DiskError};
 const SECTOR: usize = 512;
 
 /// The disk for the agent's own state on one node. Clones share the same disk.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("SimDisk")]
 pub(in crate::cluster) struct SimDisk {
     inner: Arc<Mutex<DiskState>>,
 }
@@ -57,30 +58,26 @@ impl SimDisk {
         Self { inner: Arc::new(Mutex::new(inner)) }
     }
 
-    fn inner(&self) -> MutexGuard<'_, DiskState> {
-        self.inner.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the longest duration of a call, in milliseconds. `None`: calls hang.
     pub(in crate::cluster) fn set_max_delay(&self, most: Option<u64>) {
-        self.inner().max_delay_ms = most;
+        self.inner.lock().max_delay_ms = most;
     }
 
     /// Sets whether the disk is full.
     pub(in crate::cluster) fn set_full(&self, full: bool) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.full = full;
         for pages in inner.logs.values() {
-            lock_pages(pages).full = full;
+            pages.lock().full = full;
         }
     }
 
     /// Simulates a power loss. Of the sectors that were not synced, some survive and some do not.
     pub(in crate::cluster) fn lose_power(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let DiskState { files, synced, logs, rng, .. } = &mut *inner;
         for pages in logs.values() {
-            lock_pages(pages).lose_power(rng);
+            pages.lock().lose_power(rng);
         }
         for (name, synced) in std::mem::take(synced) {
             if let Some(content) = files.get_mut(&name).filter(|content| content.len() > synced) {
@@ -91,7 +88,7 @@ impl SimDisk {
 
     /// Replaces the disk by an empty one.
     pub(in crate::cluster) fn wipe(&self) {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.files.clear();
         inner.synced.clear();
         inner.logs.clear();
@@ -124,27 +121,17 @@ impl PagedFile {
     }
 }
 
-fn lock_pages(pages: &Mutex<PagedFile>) -> MutexGuard<'_, PagedFile> {
-    pages.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-impl fmt::Debug for SimDisk {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("SimDisk")
-    }
-}
-
 fn full(action: &'static str, name: &str) -> DiskError {
     DiskError { action, path: PathBuf::from(name), source: io::Error::from(io::ErrorKind::StorageFull) }
 }
 
 impl Disk for SimDisk {
     fn read(&self, name: &str) -> Result<Option<Vec<u8>>, DiskError> {
-        Ok(self.inner().files.get(name).cloned())
+        Ok(self.inner.lock().files.get(name).cloned())
     }
 
     fn write(&self, name: &str, content: &[u8]) -> Result<(), DiskError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.full {
             return Err(full("write", name));
         }
@@ -154,7 +141,7 @@ impl Disk for SimDisk {
     }
 
     fn append(&self, name: &str, content: &[u8]) -> Result<(), DiskError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         if inner.full {
             return Err(full("write", name));
         }
@@ -166,12 +153,12 @@ impl Disk for SimDisk {
     }
 
     fn list(&self) -> Result<Vec<String>, DiskError> {
-        let inner = self.inner();
+        let inner = self.inner.lock();
         Ok(inner.files.keys().chain(inner.logs.keys()).cloned().collect())
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let missing = || DiskError {
             action: "rename",
             path: PathBuf::from(from),
@@ -190,7 +177,7 @@ impl Disk for SimDisk {
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         inner.files.remove(name);
         inner.synced.remove(name);
         inner.logs.remove(name);
@@ -207,10 +194,10 @@ impl Disk for SimDisk {
     }
 
     fn open_log(&self, name: &str) -> Result<Box<dyn redb::StorageBackend>, DiskError> {
-        let mut inner = self.inner();
+        let mut inner = self.inner.lock();
         let full = inner.full;
         let pages = inner.logs.entry(name.to_owned()).or_default();
-        lock_pages(pages).full = full;
+        pages.lock().full = full;
         Ok(Box::new(LogFile(pages.clone())))
     }
 }
@@ -219,7 +206,7 @@ impl SimDisk {
     async fn pause(&self) {
         loop {
             let takes = {
-                let mut inner = self.inner();
+                let mut inner = self.inner.lock();
                 let most = inner.max_delay_ms;
                 most.map(|most| inner.rng.random_range(0..=most))
             };
@@ -232,13 +219,9 @@ impl SimDisk {
     }
 }
 
+#[derive(derive_more::Debug)]
+#[debug("LogFile")]
 struct LogFile(Arc<Mutex<PagedFile>>);
-
-impl fmt::Debug for LogFile {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("LogFile")
-    }
-}
 
 fn place(offset: u64) -> io::Result<usize> {
     usize::try_from(offset).map_err(io::Error::other)
@@ -246,12 +229,12 @@ fn place(offset: u64) -> io::Result<usize> {
 
 impl redb::StorageBackend for LogFile {
     fn len(&self) -> Result<u64, redb::BackendError> {
-        Ok(lock_pages(&self.0).content.len() as u64)
+        Ok(self.0.lock().content.len() as u64)
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), redb::BackendError> {
         let from = place(offset)?;
-        let pages = lock_pages(&self.0);
+        let pages = self.0.lock();
         let found =
             pages.content.get(from..from + out.len()).ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?;
         out.copy_from_slice(found);
@@ -259,7 +242,7 @@ impl redb::StorageBackend for LogFile {
     }
 
     fn set_len(&self, len: u64) -> Result<(), redb::BackendError> {
-        let mut pages = lock_pages(&self.0);
+        let mut pages = self.0.lock();
         let len = place(len)?;
         if pages.full && len > pages.content.len() {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
@@ -269,7 +252,7 @@ impl redb::StorageBackend for LogFile {
     }
 
     fn sync_data(&self) -> Result<(), redb::BackendError> {
-        let mut pages = lock_pages(&self.0);
+        let mut pages = self.0.lock();
         if pages.full {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }
@@ -286,7 +269,7 @@ impl redb::StorageBackend for LogFile {
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), redb::BackendError> {
         let from = place(offset)?;
-        let mut pages = lock_pages(&self.0);
+        let mut pages = self.0.lock();
         if pages.full {
             return Err(io::Error::from(io::ErrorKind::StorageFull).into());
         }

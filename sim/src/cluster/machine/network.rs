@@ -13,7 +13,7 @@ use tokio::time::{Sleep, sleep};
 use trine_platform::{BoxStream, Listener, Network};
 
 use crate::cluster::firewall::FirewallManner;
-use crate::cluster::world::{Shared, lock};
+use crate::cluster::world::Shared;
 
 /// The largest write that gets through a link that loses full packets.
 const SMALL_PACKET: usize = 1200;
@@ -36,14 +36,14 @@ impl SimNetwork {
 
     /// A busy node reads in one of six slices of time, and answers in another.
     fn has_turn(&self, reads: bool) -> bool {
-        let slice = self.0.as_ref().map_or(0, |(world, _)| lock(world).now / BUSY_SLICE_NS % 6);
+        let slice = self.0.as_ref().map_or(0, |(world, _)| world.lock().now / BUSY_SLICE_NS % 6);
         slice == if reads { 0 } else { 3 }
     }
 
     fn filter(&self, to: SocketAddr) -> Option<FirewallManner> {
         let ((world, from), IpAddr::V4(ip)) = (self.0.as_ref()?, to.ip()) else { return None };
         let [.., number] = ip.octets();
-        lock(world).firewall?.applied_to(*from, usize::from(number) - 1, to.port())
+        world.lock().firewall?.applied_to(*from, usize::from(number) - 1, to.port())
     }
 }
 

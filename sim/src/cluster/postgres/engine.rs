@@ -1,7 +1,6 @@
 //! The engine of the simulated PostgreSQL.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -9,18 +8,15 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::sleep;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, Connections, CopyId, CopyState, DataOrigin, Engine, EngineError,
-    EpochHistory, Fencing, FetchedBackup, FollowOutcome, Inspection, Observation, OffsetUnit, OptionalParts,
-    PeerConnector, PeerRequest, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions,
-    Replication, ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CopyId, CopyState, DataOrigin, Engine, EngineError, EpochHistory,
+    FetchedBackup, FollowOutcome, Inspection, Observation, OptionalParts, PeerConnector, ProcessState,
+    Progress, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed, SyncBarrier,
+    Upstream,
 };
-use trine_platform::BoxStream;
-use trine_protocol::{
-    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
-};
+use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
 use super::inspection::inspect_database;
-use crate::cluster::engine::SimulatedEngine;
+use crate::cluster::engine::{Kind, SimulatedEngine};
 use crate::cluster::entry::EntryKind;
 use crate::cluster::handle::POLL_INTERVAL;
 use crate::cluster::plan::InjectedBug;
@@ -96,74 +92,6 @@ impl Engine for SimEngine {
 
     async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
         Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
-    }
-}
-
-#[async_trait]
-impl Observation for SimEngine {
-    fn kind(&self) -> &'static str {
-        "simulated"
-    }
-
-    fn offset_unit(&self) -> OffsetUnit {
-        OffsetUnit::Bytes
-    }
-
-    fn has_atomic_rewind(&self) -> bool {
-        self.handle.with(|w, _| w.atomic_rewind)
-    }
-
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.handle.process()
-    }
-
-    async fn inspect(&self) -> Inspection {
-        self.handle.inspect(inspect_database).await
-    }
-
-    fn request_progress(&self) {}
-
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.handle.delay(0, 3).await;
-        self.handle.require_role(Role::Primary, "tell its history")?;
-        Ok(self.handle.with(|w, i| w.history_of(i)))
-    }
-
-    fn damage(&self) -> Option<String> {
-        None
-    }
-
-    fn replay_fault(&self) -> Option<ReplayFault> {
-        None
-    }
-
-    fn exit_reason(&self) -> Option<String> {
-        None
-    }
-
-    fn exit_signal(&self) -> Option<i32> {
-        None
-    }
-
-    async fn versions(&self) -> Versions {
-        self.handle.versions()
-    }
-
-    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
-        self.handle.delay(1, 5).await;
-        loop {
-            let reached = self.handle.with(|w, i| {
-                let other = w.index(&other.node)?;
-                let linked = w.is_linked(i, other) && w.is_linked(other, i) && w.log_opens(i, other);
-                linked.then(|| w.machine(other).db.is_running())
-            });
-            match reached {
-                Some(true) => return Ok(()),
-                Some(false) => return Err(io::ErrorKind::ConnectionRefused.into()),
-                // The network is cut, so there is no answer.
-                None => sleep(POLL_INTERVAL).await,
-            }
-        }
     }
 }
 
@@ -456,30 +384,26 @@ impl Replication for SimEngine {
 }
 
 #[async_trait]
-impl Fencing for SimEngine {
-    fn kill(&self) {
-        self.handle.kill();
+impl Kind for SimEngine {
+    fn inspection(w: &mut World, i: usize) -> Inspection {
+        inspect_database(w, i)
     }
 
-    fn extend_deadline(&self, deadline: Moment) {
-        self.handle.extend_deadline(deadline);
+    fn primary_history(w: &mut World, i: usize) -> EpochHistory {
+        w.history_of(i)
     }
 
-    async fn prepare_stop(&self) -> Result<(), EngineError> {
-        self.handle.with(World::note_switchover);
-        self.handle.disk_delay(1, 50).await;
-        Ok(())
+    fn accepts(w: &mut World, i: usize, other: usize) -> Option<bool> {
+        let linked = w.is_linked(i, other) && w.is_linked(other, i) && w.log_opens(i, other);
+        linked.then(|| w.machine(other).db.is_running())
     }
 
-    fn is_stop_slow(&self) -> bool {
-        false
+    fn visible_offset(w: &mut World, i: usize, role: Role) -> u64 {
+        let db = &w.machine(i).db;
+        (if role == Role::Primary { db.flushed } else { db.replayed }) as u64
     }
 
-    async fn stalled(&self, limit: std::time::Duration) {
-        tokio::time::sleep(limit).await;
-    }
-
-    async fn stop(&self) -> Result<(), EngineError> {
+    async fn shut_down(&self, _: bool) -> Result<(), EngineError> {
         self.handle.disk_delay(1, 20).await;
         let run_id = self.handle.with(|w, i| {
             let db = &mut w.machine(i).db;
@@ -506,55 +430,6 @@ impl Fencing for SimEngine {
                 w.trace(format!("the database of {} stops", w.name(i)));
             }
         });
-        Ok(())
-    }
-
-    async fn hand_over(&self) -> Result<(), EngineError> {
-        self.stop().await
-    }
-
-    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
-        self.barrier(epoch).await
-    }
-}
-
-#[async_trait]
-impl Connections for SimEngine {
-    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
-        self.handle.connect().await
-    }
-
-    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
-        let of = |w: &mut crate::cluster::world::World, i, role| {
-            let db = &w.machine(i).db;
-            (if role == Role::Primary { db.flushed } else { db.replayed }) as u64
-        };
-        self.handle.read_offset(role, of).await
-    }
-
-    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        None
-    }
-
-    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
-        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
-    }
-
-    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
-        tracing::warn!(
-            %from,
-            ?request,
-            kind = self.kind(),
-            "this engine accepts no streams from other nodes"
-        );
-        drop(stream);
-    }
-
-    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
-    }
-
-    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
         Ok(())
     }
 }

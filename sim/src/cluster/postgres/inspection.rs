@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trine_engine_core::{CopyId, Inspection, ProcessState, Role, StandbyStatus};
+use trine_engine_core::{Inspection, Role, StandbyStatus};
 use trine_protocol::NodeName;
 
 use crate::cluster::receiver::Receiver;
@@ -14,19 +14,11 @@ pub(in crate::cluster) fn inspect_database(w: &mut World, i: usize) -> Inspectio
     let now = w.now;
     let names: Vec<NodeName> = w.machines.iter().map(|m| m.name.clone()).collect();
     let db = &mut w.machine(i).db;
-    let mut seen = Inspection::of(db.copy, *db.process.borrow());
-    seen.identity = db.id.map(CopyId);
-    if !db.is_running() {
+    let mut seen = db.inspect(now);
+    if seen.role.is_none() {
         return seen;
     }
-    if db.faults.hung {
-        seen.process = ProcessState::Hung;
-        seen.silent = Duration::from_nanos(now.saturating_sub(db.last_answer));
-        return seen;
-    }
-    db.last_answer = now;
     let name = |i: usize| names.get(i).cloned();
-    seen.role = Some(db.role);
     seen.timeline = Some(db.timeline());
     seen.position = Some(db.position(db.flushed));
     match db.role {

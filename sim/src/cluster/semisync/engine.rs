@@ -1,30 +1,24 @@
 //! The engine of the simulated MariaDB and MySQL.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::io;
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
 use trine_engine_core::{
-    AdoptionResult, BackupSource, Connections, CopyId, DataOrigin, Engine, EngineError, EpochHistory,
-    Fencing, FetchedBackup, FollowOutcome, Inspection, Observation, OffsetUnit, OptionalParts, PeerConnector,
-    PeerRequest, ProcessState, Progress, ReplayFault, ReplicaDatabase, ReplicaOptions, Replication,
-    ReplicationStopped, Role, Sealed, SyncBarrier, Upstream, Versions, WriterProbe,
+    AdoptionResult, BackupSource, CopyId, DataOrigin, Engine, EngineError, EpochHistory, FetchedBackup,
+    FollowOutcome, Inspection, Observation, OptionalParts, PeerConnector, ProcessState, Progress,
+    ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed, SyncBarrier, Upstream,
 };
-use trine_platform::BoxStream;
-use trine_protocol::{
-    ClientOrigin, DrillRows, DrillRowsRequest, Epoch, Moment, NodeName, Position, SyncSetting,
-};
+use trine_protocol::{Epoch, NodeName, Position, SyncSetting};
 
-use super::super::handle::POLL_INTERVAL;
 use super::super::plan::InjectedBug;
 use super::super::semisync_state::{Barrier, Stage};
 use super::super::world::{MS, World};
 use super::inspection::inspect_database;
 use super::{copy, log_end};
-use crate::cluster::engine::SimulatedEngine;
+use crate::cluster::engine::{Kind, SimulatedEngine};
 
 /// The engine of one node's database.
 pub(in crate::cluster) type SemiSyncEngine = SimulatedEngine<true>;
@@ -132,76 +126,6 @@ impl Engine for SemiSyncEngine {
 
     async fn adopt(&self, from: &Path, _: DataOrigin) -> Result<AdoptionResult, EngineError> {
         Err(EngineError::AdoptRefused { path: from.to_owned(), why: "it is simulated".to_owned() })
-    }
-}
-
-#[async_trait]
-impl Observation for SemiSyncEngine {
-    fn kind(&self) -> &'static str {
-        "simulated"
-    }
-
-    fn offset_unit(&self) -> OffsetUnit {
-        OffsetUnit::Bytes
-    }
-
-    fn has_atomic_rewind(&self) -> bool {
-        false
-    }
-
-    fn process(&self) -> watch::Receiver<ProcessState> {
-        self.handle.process()
-    }
-
-    async fn inspect(&self) -> Inspection {
-        self.handle.inspect(inspect_database).await
-    }
-
-    fn request_progress(&self) {}
-
-    async fn history(&self) -> Result<EpochHistory, EngineError> {
-        self.handle.delay(0, 3).await;
-        self.handle.require_role(Role::Primary, "tell its history")?;
-        Ok(self.handle.with(|w, i| {
-            let (product, length) = (w.product, w.own_length(i));
-            let db = &w.machine(i).db;
-            log_end::primary_history(
-                product,
-                db.log.get(..length).unwrap_or_default(),
-                db.base,
-                db.id,
-                db.epoch,
-            )
-        }))
-    }
-
-    fn damage(&self) -> Option<String> {
-        None
-    }
-
-    fn replay_fault(&self) -> Option<ReplayFault> {
-        self.handle.with(World::replay_fault)
-    }
-
-    fn exit_reason(&self) -> Option<String> {
-        None
-    }
-
-    fn exit_signal(&self) -> Option<i32> {
-        None
-    }
-
-    async fn versions(&self) -> Versions {
-        self.handle.versions()
-    }
-
-    async fn check_reachable(&self, other: &Upstream) -> io::Result<()> {
-        self.handle.delay(1, 5).await;
-        // The other agent answers, whatever the state of its database.
-        while !self.handle.with(|w, i| w.index(&other.node).is_some_and(|k| w.can_open_stream(k, i))) {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-        Ok(())
     }
 }
 
@@ -428,83 +352,28 @@ impl Replication for SemiSyncEngine {
 }
 
 #[async_trait]
-impl Fencing for SemiSyncEngine {
-    fn kill(&self) {
-        self.handle.kill();
+impl Kind for SemiSyncEngine {
+    fn inspection(w: &mut World, i: usize) -> Inspection {
+        inspect_database(w, i)
     }
 
-    fn extend_deadline(&self, deadline: Moment) {
-        self.handle.extend_deadline(deadline);
+    fn primary_history(w: &mut World, i: usize) -> EpochHistory {
+        let (product, length) = (w.product, w.own_length(i));
+        let db = &w.machine(i).db;
+        log_end::primary_history(product, db.log.get(..length).unwrap_or_default(), db.base, db.id, db.epoch)
     }
 
-    async fn prepare_stop(&self) -> Result<(), EngineError> {
-        self.handle.with(World::note_switchover);
-        self.handle.disk_delay(1, 50).await;
-        Ok(())
+    fn accepts(w: &mut World, i: usize, other: usize) -> Option<bool> {
+        // The other agent answers, whatever the state of its database.
+        w.can_open_stream(other, i).then_some(true)
     }
 
-    fn is_stop_slow(&self) -> bool {
-        false
+    fn visible_offset(w: &mut World, i: usize, role: Role) -> u64 {
+        let (product, applied) = (w.product, w.machine(i).db.replayed);
+        if role == Role::Primary { w.own_position(i) } else { w.machine(i).db.log_number(product, applied) }
     }
 
-    async fn stalled(&self, limit: std::time::Duration) {
-        tokio::time::sleep(limit).await;
-    }
-
-    async fn stop(&self) -> Result<(), EngineError> {
-        self.stop_cleanly().await
-    }
-
-    async fn hand_over(&self) -> Result<(), EngineError> {
-        self.stop_for_hand_over().await
-    }
-
-    async fn hand_over_without_checkpoint(&self, epoch: Epoch) -> Result<(), EngineError> {
-        self.barrier(epoch).await
-    }
-}
-
-#[async_trait]
-impl Connections for SemiSyncEngine {
-    async fn connect(&self, _: ClientOrigin) -> io::Result<BoxStream> {
-        self.handle.connect().await
-    }
-
-    async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
-        let of = |w: &mut crate::cluster::world::World, i, role| {
-            let (product, applied) = (w.product, w.machine(i).db.replayed);
-            if role == Role::Primary {
-                w.own_position(i)
-            } else {
-                w.machine(i).db.log_number(product, applied)
-            }
-        };
-        self.handle.read_offset(role, of).await
-    }
-
-    fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        None
-    }
-
-    async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {
-        Err(EngineError::Unsupported { operation: "keep the rows of a drill beside", kind: self.kind() })
-    }
-
-    async fn serve(&self, from: &NodeName, request: PeerRequest, stream: BoxStream) {
-        tracing::warn!(
-            %from,
-            ?request,
-            kind = self.kind(),
-            "this engine accepts no streams from other nodes"
-        );
-        drop(stream);
-    }
-
-    async fn set_members(&self, _: &BTreeSet<NodeName>) -> Result<(), EngineError> {
-        self.handle.require_role(Role::Primary, "name its members").map(|_| ())
-    }
-
-    async fn admit_only(&self, _: &BTreeMap<NodeName, u64>) -> Result<(), EngineError> {
-        Ok(())
+    async fn shut_down(&self, hands_over: bool) -> Result<(), EngineError> {
+        if hands_over { self.stop_for_hand_over().await } else { self.stop_cleanly().await }
     }
 }

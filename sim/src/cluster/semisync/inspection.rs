@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use trine_engine_core::{CopyId, Inspection, ProcessState, Role};
+use trine_engine_core::{Inspection, ProcessState, Role};
 
 use super::super::product::Product;
 use super::super::world::{MS, World};
@@ -21,18 +21,10 @@ pub(super) fn inspect_database(w: &mut World, i: usize) -> Inspection {
     let alarm = w.end_foreign_receiver(i);
     let (now, product) = (w.now, w.product);
     let db = &mut w.machine(i).db;
-    let mut seen = Inspection::of(db.copy, *db.process.borrow());
-    seen.identity = db.id.map(CopyId);
-    if !db.is_running() {
+    let mut seen = db.inspect(now);
+    if seen.role.is_none() {
         return seen;
     }
-    if db.faults.hung {
-        seen.process = ProcessState::Hung;
-        seen.silent = Duration::from_nanos(now.saturating_sub(db.last_answer));
-        return seen;
-    }
-    db.last_answer = now;
-    seen.role = Some(db.role);
     if db.role == Role::Primary {
         let (epoch, last) = (db.epoch, w.own_position(i));
         seen.timeline = Some(epoch);

@@ -5,9 +5,10 @@ mod person;
 mod site;
 
 use std::error::Error;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex};
 
+use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use trine_history::{list, register};
@@ -16,7 +17,7 @@ use trine_store::Keyring;
 
 use self::site::SimSite;
 use super::checks;
-use super::client::{SharedHistory, lock_history};
+use super::client::SharedHistory;
 use super::conditions::RunConditions;
 use super::database::timeline;
 use super::entry::{Entry, EntryKind};
@@ -26,7 +27,7 @@ use super::simulation::{RunOutcome, Simulation};
 use super::site_plan::{SiteEvent, SitePlan};
 use super::storage::{SimBucket, Storage};
 use super::trace::Trace;
-use super::world::{MS, lock};
+use super::world::MS;
 
 type Checked<T = ()> = Result<T, Box<dyn Error>>;
 
@@ -91,9 +92,8 @@ pub(super) fn run(
         let ended = run.run(&mut outcome);
         outcome
             .failures
-            .extend(run.sites.iter().flat_map(|site| lock(&site.cluster.world).violations.clone()));
-        (outcome.simulated_ms, outcome.acknowledged) =
-            (run.now, lock_history(&run.history).writes.len() as u64);
+            .extend(run.sites.iter().flat_map(|site| site.cluster.world.lock().violations.clone()));
+        (outcome.simulated_ms, outcome.acknowledged) = (run.now, run.history.lock().writes.len() as u64);
         ended
     };
     let ended = run();
@@ -148,7 +148,7 @@ impl<'a> SiteRun<'a> {
     }
 
     fn begin(&mut self, site: usize, event: SiteEvent) -> Checked {
-        lock(&self.site(site).cluster.world).trace(format!("EVENT {event:?}"));
+        self.site(site).cluster.world.lock().trace(format!("EVENT {event:?}"));
         let fail =
             |rate, lasts| self.bucket.lock().failures.extend([(site, (rate, BEGAN + self.now + lasts))]);
         match event {
@@ -184,7 +184,7 @@ impl<'a> SiteRun<'a> {
         let length = usize::try_from(end.offset)?;
         let log = copies.iter().filter_map(|log| log.get(..length)).find(|log| timeline(log) == end.epoch.0);
         let log = log.ok_or("no copy has the restored log")?;
-        let history = lock_history(&self.history);
+        let history = self.history.lock();
         let is_kept = |value| log.iter().any(|entry| entry.kind == EntryKind::Append(value));
         match history.appends.iter().find(|append| append.span.is_answered() && !is_kept(append.value)) {
             Some(lost) => Err(format!("the restore lacks the acknowledged row {}", lost.value).into()),
@@ -196,7 +196,7 @@ impl<'a> SiteRun<'a> {
     fn mend(&mut self) -> Checked<usize> {
         self.bucket.lock().failures.clear();
         for site in &mut self.sites {
-            lock(&site.cluster.world).trace("everything is mended");
+            site.cluster.world.lock().trace("everything is mended");
             site.cluster.end_expired_faults(u64::MAX);
         }
         let (began, mut turn) = (self.now, self.rng.random_range(0..2));
@@ -266,14 +266,13 @@ impl<'a> SiteRun<'a> {
             }
             let follows =
                 run.site(1 - leader).copies().iter().filter(|log| log.starts_with(&before)).count() == 3;
-            let serves = lock_history(&run.history).served.values().any(|asked| *asked > settled);
+            let serves = run.history.lock().served.values().any(|asked| *asked > settled);
             (follows || is_apart) && run.site(1 - leader).is_idle() && serves && run.site(leader).is_healthy()
         })?;
         let log = self.site(leader).primary_log();
         let value =
             |entry: &Entry| if let EntryKind::Append(value) = entry.kind { Some(value) } else { None };
-        let (rows, history): (Vec<u64>, _) =
-            (log.iter().filter_map(value).collect(), lock_history(&self.history));
+        let (rows, history): (Vec<u64>, _) = (log.iter().filter_map(value).collect(), self.history.lock());
         if self.is_forced {
             let mut later = history.appends.iter().filter(|a| a.span.is_answered() && a.span.asked > settled);
             return if later.all(|a| rows.contains(&a.value)) {
@@ -332,7 +331,7 @@ impl<'a> SiteRun<'a> {
         if self.wait(within, so)? {
             return Ok(());
         }
-        let [a, b] = self.sites.each_ref().map(|site| checks::describe(&lock(&site.cluster.world)));
+        let [a, b] = self.sites.each_ref().map(|site| checks::describe(&site.cluster.world.lock()));
         Err(format!("it does not happen that {what}. a: {a}. b: {b}").into())
     }
 
@@ -352,7 +351,7 @@ impl<'a> SiteRun<'a> {
         self.bucket.lock().now_ms = BEGAN + self.now;
         for SimSite { cluster, .. } in &mut self.sites {
             cluster.tick()?;
-            self.now = lock(&cluster.world).now / MS;
+            self.now = cluster.world.lock().now / MS;
         }
         if self.now.is_multiple_of(300) {
             self.bucket.lock().replicate();

@@ -19,7 +19,7 @@ use crate::cluster::machine::network::SimNetwork;
 use crate::cluster::node::{TOKEN, address};
 use crate::cluster::site_plan::SiteEvent;
 use crate::cluster::storage::SimBucket;
-use crate::cluster::world::{Shared, lock};
+use crate::cluster::world::Shared;
 
 #[derive(Debug)]
 pub(super) struct Person {
@@ -62,7 +62,7 @@ impl Person {
     async fn repeat(&self, command: SiteEvent) {
         loop {
             let answer = self.ask(command).await.map_err(|error| error.to_string());
-            lock(&self.world).trace(format!("the person asks for {command:?}: {answer:?}"));
+            self.world.lock().trace(format!("the person asks for {command:?}: {answer:?}"));
             if answer.is_ok() {
                 return;
             }
@@ -73,7 +73,7 @@ impl Person {
     /// Leaves the claim of a restore. Succeeds once the cluster has said where its log ends.
     async fn replace(&self) -> Result<String, Box<dyn Error>> {
         // The restore has its own way to the store.
-        let bucket = SimBucket { site: 1, ..lock(&self.world).storage.clone().ok_or("no store")? };
+        let bucket = SimBucket { site: 1, ..self.world.lock().storage.clone().ok_or("no store")? };
         let keys = load_store_keys(&self.ca.parent().ok_or("no folder")?.with_file_name(STORE_KEY_FILE))?;
         let inline = Blocking::Inline(Arc::new(|| Box::pin(sleep(Duration::from_millis(1)))));
         let store = Store::open(Arc::new(bucket), "a", keys).await?.with_blocking(inline);
@@ -89,7 +89,7 @@ impl Person {
             return self.replace().await;
         }
         let node = {
-            let mut world = lock(&self.world);
+            let mut world = self.world.lock();
             let first = usize::try_from(world.between(0, 2))?;
             (first..first + 3).map(|i| i % 3).find(|i| world.machine(*i).agent_up).ok_or("no agent runs")?
         };

@@ -20,7 +20,7 @@ use crate::cluster::plan::{Fault, Step};
 use crate::cluster::simulation::Simulation;
 use crate::cluster::site_plan::SiteEvent;
 use crate::cluster::storage::SimBucket;
-use crate::cluster::world::{Machine, lock};
+use crate::cluster::world::Machine;
 
 /// Sites share no network, so each is a simulation of its own.
 pub(super) struct SimSite<'a> {
@@ -32,8 +32,8 @@ pub(super) struct SimSite<'a> {
 
 impl<'a> SimSite<'a> {
     pub(super) fn new(mut cluster: Simulation<'a>, folders: Folders, bucket: SimBucket) -> Self {
-        lock(&cluster.world).next_id = (bucket.site as u64) << 32;
-        lock(&cluster.world).storage = Some(bucket);
+        cluster.world.lock().next_id = (bucket.site as u64) << 32;
+        cluster.world.lock().storage = Some(bucket);
         let (person, (commands, given)) =
             (Person::new(cluster.world.clone(), &folders.ca()), unbounded_channel());
         let host = IpAddr::V4(Ipv4Addr::new(10, 0, 1, 2));
@@ -48,7 +48,7 @@ impl<'a> SimSite<'a> {
             Site::following(own.to_owned(), SiteSource::Store, Some(series.to_owned())).entry();
         let first =
             NodeSpecification { records: [(key, record.unwrap_or_default())].into(), ..Default::default() };
-        for machine in &lock(&self.cluster.world).machines {
+        for machine in &self.cluster.world.lock().machines {
             machine.disk.write(SPECIFICATION_FILE, &serde_json::to_vec(&first)?)?;
         }
         Ok(())
@@ -59,7 +59,10 @@ impl<'a> SimSite<'a> {
         let read = |m: &Machine| {
             serde_json::from_slice::<NodeSpecification>(&m.disk.read(SPECIFICATION_FILE).ok()??).ok()
         };
-        let newest = lock(&self.cluster.world)
+        let newest = self
+            .cluster
+            .world
+            .lock()
             .machines
             .iter()
             .filter(|m| m.on)
@@ -89,20 +92,20 @@ impl<'a> SimSite<'a> {
     /// Whether a database has passed its open barrier, and can acknowledge commits now.
     pub(super) fn writes(&self) -> bool {
         let is_open = |m: &Machine| m.db.is_primary() && m.db.released > m.db.base && !m.frozen;
-        lock(&self.cluster.world).machines.iter().any(is_open)
+        self.cluster.world.lock().machines.iter().any(is_open)
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        self.writes() && checks::is_healthy(&lock(&self.cluster.world))
+        self.writes() && checks::is_healthy(&self.cluster.world.lock())
     }
 
     pub(super) fn primary_log(&self) -> Vec<Entry> {
-        checks::primary(&lock(&self.cluster.world)).map(|db| db.log.clone()).unwrap_or_default()
+        checks::primary(&self.cluster.world.lock()).map(|db| db.log.clone()).unwrap_or_default()
     }
 
     /// The durable log of each complete copy on a machine with power.
     pub(super) fn copies(&self) -> Vec<Vec<Entry>> {
-        let world = lock(&self.cluster.world);
+        let world = self.cluster.world.lock();
         let sound = world.machines.iter().filter(|m| m.on && m.db.copy == CopyState::Complete);
         sound.map(|m| m.db.log.iter().take(m.db.flushed).copied().collect()).collect()
     }

@@ -6,8 +6,9 @@
 //! with those of the next epoch. Then `promote` refuses that next epoch.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::str::FromStr;
+
+use derive_more::Display;
 
 use crate::log_end::LogEnd;
 
@@ -15,17 +16,12 @@ use crate::log_end::LogEnd;
 pub(super) const DOMAIN: u32 = 0;
 
 /// The identifier of one transaction (GTID).
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Display)]
+#[display("{domain}-{server}-{number}")]
 pub(crate) struct Gtid {
     pub(super) domain: u32,
     pub(super) server: u32,
     pub(crate) number: u64,
-}
-
-impl fmt::Display for Gtid {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}-{}-{}", self.domain, self.server, self.number)
-    }
 }
 
 impl FromStr for Gtid {
