@@ -1,12 +1,14 @@
 //! Finds the file system of a directory, so that people know which disk is meant.
 
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs};
 
+use derive_more::Display;
 use trine_platform::{MountEntry, mount_table};
 
 /// A mounted file system.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Display)]
+#[display("{} on {}, mounted at {}", _0.kind, _0.source, _0.at.display())]
 pub(crate) struct FileSystem(MountEntry);
 
 impl FileSystem {
@@ -40,12 +42,6 @@ impl FileSystem {
     fn find(table: Vec<MountEntry>, path: &Path) -> Option<Self> {
         let above = table.into_iter().filter(|mount| path.starts_with(&mount.at));
         above.max_by_key(|mount| mount.at.as_os_str().len()).map(Self)
-    }
-}
-
-impl fmt::Display for FileSystem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} on {}, mounted at {}", self.0.kind, self.0.source, self.0.at.display())
     }
 }
 

@@ -10,7 +10,7 @@ use super::controller::vote_problems;
 pub(crate) fn link_problems(node: &Failover) -> Vec<Problem> {
     let (paths, mut links) = (node.paths.verdicts(), BTreeMap::new());
     links.extend(paths.no_log.into_iter().chain(paths.no_sessions));
-    links.extend(node.investigation.broken_links().clone());
+    links.extend(node.investigation.broken_links.lock().clone());
     let links = links.iter().map(|(other, text)| Problem::with(other, AlarmKind::Link, text));
     let votes = vote_problems(node).into_iter().map(|(_, text)| Problem::new(AlarmKind::MemberLists, text));
     links.chain(votes).collect()

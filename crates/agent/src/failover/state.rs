@@ -1,9 +1,10 @@
 //! The state that the tasks of the failover share.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use trine_engine_core::{
     ClientSessions, Connections, Diagnostics, EngineError, Fencing, ProcessState, Replication, Sealed,
@@ -63,20 +64,15 @@ impl Failover {
         self.change_reconciler(&self.reconciler_state, change);
     }
 
-    /// The furthest positions that nodes have reported.
-    pub(crate) fn positions(&self) -> MutexGuard<'_, PositionHistory> {
-        self.positions.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Stores the proof that this node's copy is sealed, and the epoch of the seal. `None`: the copy is about
     /// to follow again.
     pub(crate) fn set_sealed_copy(&self, sealed: Option<(Epoch, Sealed)>) {
-        *self.sealed_copy.lock().unwrap_or_else(PoisonError::into_inner) = sealed;
+        *self.sealed_copy.lock() = sealed;
     }
 
     /// Takes the proof that this node has sealed its copy in `epoch`. A promotion uses it up.
     pub(crate) fn take_sealed_copy(&self, epoch: Epoch) -> Option<Sealed> {
-        let mut copy = self.sealed_copy.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut copy = self.sealed_copy.lock();
         copy.take_if(|(of, _)| *of == epoch).map(|(_, sealed)| sealed)
     }
 

@@ -116,7 +116,7 @@ impl Node {
             floor: Saved::floor(disk.clone()),
             cluster_view: watch::Sender::default(),
             progress: watch::Sender::default(),
-            problems: watch::Sender::default(),
+            problems: Default::default(),
             report_now: Notify::new(),
             store: setup.store,
             site: setup.site,

@@ -1,7 +1,6 @@
 //! The part of a node that all tasks see. With it, they can neither start, stop nor promote the database, and
 //! they reach no lease, vote, secret or endpoint.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +13,8 @@ use trine_engine_core::{Inspection, Observation, Progress, SyncBarrier};
 use trine_metrics::Metrics;
 use trine_platform::Clock;
 use trine_protocol::{
-    Actor, AlarmKind, ApplyOutcome, Change, ClusterState, Command, EventKind, Evidence, FeatureLevel, Moment,
-    NodeName, Proof, Readiness,
+    Actor, ApplyOutcome, Change, ClusterState, Command, EventKind, Evidence, FeatureLevel, Moment, NodeName,
+    Proof, Readiness,
 };
 use trine_transport::Peers;
 
@@ -23,13 +22,14 @@ use super::cluster_view::ClusterView;
 use super::disk_state::DiskState;
 use super::host::Host;
 use super::own_proof::OwnProof;
+use super::problems::{RaisedProblems, StoreTask};
 use super::published::Published;
 use super::reconciler_state::ReconcilerState;
 use super::saved::Saved;
 use super::serving::Serving;
 use super::site_state::SiteState;
 use super::store_claim::StoreClaim;
-use super::store_state::StoreState;
+use super::store_state::{LogId, OpenStore, StoreState};
 use super::strain::Strain;
 use super::task_metrics::TaskMetrics;
 use super::ticks::Ticks;
@@ -73,8 +73,7 @@ pub(crate) struct Core {
     /// Those of the metrics that the tasks with real-time priority update.
     pub(crate) task_metrics: TaskMetrics,
     pub(crate) barriers: Arc<dyn SyncBarrier>,
-    /// The problems that a task has [set](Self::set_problem), with their texts.
-    pub(crate) problems: watch::Sender<BTreeMap<AlarmKind, String>>,
+    pub(crate) problems: RaisedProblems,
 }
 
 /// Lets the context of a feature, which has a field `core`, be used as a [`Core`].
@@ -160,12 +159,17 @@ impl Core {
         tokio::spawn(async move { node.record_event(kind, text, evidence).await });
     }
 
-    /// Raises a problem, or ends it. All else follows from the row of its kind.
-    pub(crate) fn set_problem(&self, kind: AlarmKind, text: Option<String>) {
-        self.problems.send_modify(|all| {
-            all.remove(&kind);
-            all.extend(text.map(|text| (kind, text)));
-        });
+    /// The open store, if it is the one that has this log. Otherwise the reason, for people.
+    pub(crate) fn store_of(&self, log: &LogId) -> Result<OpenStore, String> {
+        let Some(open) = self.store.open.borrow().clone() else {
+            let problem = self.problems.get(StoreTask::Connection);
+            return Err(problem.unwrap_or_else(|| "the store is not open yet".to_owned()));
+        };
+        let descriptor = open.store.descriptor();
+        if descriptor.series != log.series || log.instance.as_ref() != Some(&descriptor.instance) {
+            return Err("the node uses another storage than the primary".to_owned());
+        }
+        Ok(open)
     }
 
     /// See [`Host::rewording`].

@@ -20,14 +20,10 @@ pub(crate) struct DiskState {
     pub(crate) started_with: Option<KnownDisks>,
     /// What the nodes have said that can't report because they lack their state, and when.
     pub(crate) notices: watch::Sender<BTreeMap<NodeName, (String, Moment)>>,
-    /// Set while the disk for temporary files is full: a text for people.
-    pub(crate) full_temp: watch::Sender<Option<String>>,
     /// Set while the node waits for its data disk or its log disk.
     pub(crate) missing: watch::Sender<Option<Arc<crate::disks::DiskProblem>>>,
     /// Set while there is too little room on the disk: a text for people.
     pub(crate) low_space: watch::Sender<Option<String>>,
-    /// Set while the database's log takes too much of the disk and can't be removed: a text for people.
-    pub(crate) held_log: watch::Sender<Option<String>>,
     /// Starts a check of the free space.
     pub(crate) check_now: tokio::sync::Notify,
 }

@@ -1,9 +1,9 @@
 //! The latest measurements of this node's speed.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_protocol::{LinkSpeed, NodeName, NodeSpeed, NodeWork, SlowPart, SlowVerdicts, percentile};
 
@@ -42,26 +42,22 @@ struct Samples {
 }
 
 impl Latencies {
-    fn samples(&self) -> MutexGuard<'_, Samples> {
-        self.samples.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records how long a flush has taken, or has taken so far.
     pub(crate) fn record_flush(&self, part: SlowPart, took: Duration) {
-        let samples = &mut *self.samples();
+        let samples = &mut *self.samples.lock();
         samples.parts.push_back((samples.second, (part, millis(took))));
     }
 
     /// Records the node's work, and by which factor waits for a processor have stretched it.
     pub(crate) fn record_work(&self, work: NodeWork, stretch: f64) {
-        let samples = &mut *self.samples();
+        let samples = &mut *self.samples.lock();
         samples.work.push_back((samples.second, work));
         samples.parts.push_back((samples.second, (SlowPart::Processor, stretch)));
     }
 
     /// Records the time of a call, or that it had no answer. Returns whether the link may be lossy.
     pub(crate) fn record_call(&self, to: &NodeName, took: Option<Duration>) -> bool {
-        let samples = &mut *self.samples();
+        let samples = &mut *self.samples.lock();
         let calls = samples.calls.entry(to.clone()).or_default();
         // An outage is one loss, however long it lasts. Otherwise a node would be lossy after each restart.
         if took.is_some() || calls.back().is_some_and(|(_, last)| last.is_some()) {
@@ -72,7 +68,7 @@ impl Latencies {
 
     /// Ends a second, and publishes the summary.
     pub(crate) fn sum_up(&self) -> NodeSpeed {
-        let Samples { second, parts, work, calls } = &mut *self.samples();
+        let Samples { second, parts, work, calls } = &mut *self.samples.lock();
         *second += 1;
         let now = *second;
         parts.retain(|(at, _)| now - at <= WINDOW);

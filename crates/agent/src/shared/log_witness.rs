@@ -9,9 +9,10 @@
 //! - A node adds a mark only if it has known the log's end at most [`MAX_BLIND_TIME`] before. So an epoch
 //!   whose end nobody has watched has no mark there, and a restore says that it can't place such a time.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use trine_engine_core::{Inspection, ProcessState};
 use trine_platform::{Clock, Disk, error_chain};
@@ -62,7 +63,7 @@ impl LogWitness {
         is_own: bool,
         now: Moment,
     ) {
-        let mut log = self.lock();
+        let mut log = self.log.lock();
         if let Some(old) = log.as_ref().filter(|old| old.series == series && old.epoch == epoch) {
             // The order was on its way for a while.
             marks.extend(&old.marks);
@@ -79,7 +80,7 @@ impl LogWitness {
         began: Moment,
         clock: &dyn Clock,
     ) {
-        let mut log = self.lock();
+        let mut log = self.log.lock();
         // A later primary delivers the log long after it was written.
         let Some(log) = log.as_mut().filter(|log| following.is_none_or(|epoch| epoch == log.epoch)) else {
             return;
@@ -100,7 +101,7 @@ impl LogWitness {
 
     /// The marks of the part of the watched log that `history` contains.
     pub(crate) fn marks_within(&self, series: &str, history: &LogHistory) -> Marks {
-        let log = self.lock();
+        let log = self.log.lock();
         let marks = log.as_ref().filter(|log| log.series == series).and_then(|log| {
             let mut marks = log.marks.clone();
             marks.end_at(history.shared_with(log.epoch)?);
@@ -111,21 +112,17 @@ impl LogWitness {
 
     /// Whether there is something to [`save`](Self::save).
     pub(crate) fn has_marks(&self) -> bool {
-        self.lock().is_some()
+        self.log.lock().is_some()
     }
 
     /// Writes the marks for the next agent of this node. Blocks the thread.
     pub(crate) fn save(&self) {
-        let content = serde_json::to_vec(&*self.lock());
+        let content = serde_json::to_vec(&*self.log.lock());
         if let (Some(disk), Ok(content)) = (&self.disk, content)
             && let Err(error) = disk.write(FILE, &content)
         {
             tracing::warn!(error = error_chain(&error), "can't save the times of the newest transaction log");
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<WatchedLog>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -195,7 +192,7 @@ mod tests {
     async fn the_stop_of_a_primary_marks_the_end_for_the_next_agent() {
         let t = ordered(true).await;
         let stopped = inspect(&t, 1, None).await;
-        let log = Mutex::new(t.node.store.witness.lock().take());
+        let log = Mutex::new(t.node.store.witness.log.lock().take());
         LogWitness { disk: Some(t.disk.clone()), log }.save();
         assert_eq!(end_ms(&LogWitness::open(t.disk.clone()), 99), Some(stopped));
     }

@@ -15,6 +15,7 @@ mod log_witness;
 mod operation_state;
 mod own_proof;
 mod paths;
+mod problems;
 mod published;
 mod reconciler_state;
 mod report_store;
@@ -49,6 +50,7 @@ pub(crate) use log_witness::LogWitness;
 pub(crate) use operation_state::OperationProgress;
 pub(crate) use own_proof::ProofRecord;
 pub(crate) use paths::{PathKind, PathTable};
+pub(crate) use problems::{ProblemSource, StoreTask};
 pub(crate) use published::Published;
 pub(crate) use reconciler_state::{ReconcilerState, Work};
 pub(crate) use report_store::{MAX_REPORT_GAP, ReportStore};
@@ -64,7 +66,7 @@ pub(crate) use site_state::SiteState;
 pub use store_claim::StoreClaim;
 pub(crate) use store_state::{
     Audit, BackupSurvey, LogId, OpenStore, ShipAnswer, ShipOrder, ShipOutcome, ShipProgress, Shipping,
-    StoreState, StoreTask,
+    StoreState,
 };
 pub(crate) use strain::Strain;
 pub(crate) use survivor_state::SurvivorTask;

@@ -1,9 +1,10 @@
 //! Which of the other nodes this node can reach, and on which paths.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName};
@@ -90,7 +91,8 @@ pub(crate) struct PathVerdicts {
 pub(crate) struct PathTable {
     clock: Arc<dyn Clock>,
     peers: Mutex<BTreeMap<NodeName, Peer>>,
-    announced: Mutex<BTreeMap<NodeName, String>>,
+    /// The addresses at which nodes say they are, although the cluster knows others.
+    pub(crate) announced: Mutex<BTreeMap<NodeName, String>>,
     verdicts: watch::Sender<PathVerdicts>,
     /// The lost nodes that do not call this node either. Each forwarded session waits for this.
     silent: watch::Sender<BTreeSet<NodeName>>,
@@ -107,14 +109,15 @@ impl PathTable {
     }
 
     pub(crate) fn begin(&self, to: &NodeName, kind: PathKind) {
-        self.peers().entry(to.clone()).or_default().begun.insert(kind, self.clock.now());
+        self.peers.lock().entry(to.clone()).or_default().begun.insert(kind, self.clock.now());
     }
 
     /// The nodes whose agents have failed to answer, or are late. With patience, a failure takes long.
     pub(crate) fn overdue(&self) -> BTreeSet<NodeName> {
         let (now, mut nodes) = (self.clock.now(), self.verdicts().doubted);
         let is_late = |peer: &Peer| peer.begun.values().any(|at| now.since(*at) >= OVERDUE_AFTER);
-        nodes.extend(self.peers().iter().filter(|(_, peer)| is_late(peer)).map(|(name, _)| name.clone()));
+        nodes
+            .extend(self.peers.lock().iter().filter(|(_, peer)| is_late(peer)).map(|(name, _)| name.clone()));
         nodes
     }
 
@@ -127,7 +130,7 @@ impl PathTable {
         error: Option<String>,
         suspect_ms: u64,
     ) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         let peer = peers.entry(to.clone()).or_default();
         peer.begun.remove(&kind);
         if kind == PathKind::Sessions && error.is_none() {
@@ -143,24 +146,19 @@ impl PathTable {
         self.judge(&peers);
     }
 
-    /// The addresses at which nodes say they are, although the cluster knows others.
-    pub(crate) fn announced(&self) -> MutexGuard<'_, BTreeMap<NodeName, String>> {
-        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn record_heard(&self, from: &NodeName, now: Moment) {
-        self.peers().entry(from.clone()).or_default().heard = Some(now);
+        self.peers.lock().entry(from.clone()).or_default().heard = Some(now);
     }
 
     /// Whether the pings of `from` arrive.
     pub(crate) fn is_reached_by(&self, from: &NodeName) -> bool {
-        let heard = self.peers().get(from).and_then(|peer| peer.heard);
+        let heard = self.peers.lock().get(from).and_then(|peer| peer.heard);
         heard.is_some_and(|at| self.clock.now().since(at) < self.clock.patient(CLOSED_AFTER + PING_INTERVAL))
     }
 
     /// Forgets the other nodes. The verdicts follow with the next attempt, or now if no node is left.
     pub(crate) fn retain(&self, is_member: impl Fn(&NodeName) -> bool) {
-        let mut peers = self.peers();
+        let mut peers = self.peers.lock();
         peers.retain(|name, _| is_member(name));
         if peers.is_empty() {
             self.judge(&peers);
@@ -209,10 +207,6 @@ impl PathTable {
         // The session is newer than a verdict that stands already.
         let _ = silent.wait_for(|silent| !silent.contains(node)).await;
         let _ = silent.wait_for(|silent| silent.contains(node)).await;
-    }
-
-    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeName, Peer>> {
-        self.peers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn judge(&self, peers: &BTreeMap<NodeName, Peer>) {

@@ -1,9 +1,10 @@
 //! The latest report of each node, while this node runs the controller.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use trine_platform::Clock;
 use trine_protocol::{Moment, NodeName, NodeReport, Problem, ReceivedReport, ServiceReport};
@@ -39,7 +40,7 @@ impl ReportStore {
         blocked: &BTreeSet<NodeName>,
     ) -> ClusterView {
         let now = self.clock.now();
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reports = self.reports.lock();
         let is_repeated = from != self.me
             && reports.get(&from).is_some_and(|(last, at)| {
                 now.since(*at) < MAX_REPORT_GAP && says_the_same(&last.report, &full_report.report, suspect)
@@ -63,7 +64,7 @@ impl ReportStore {
 
     /// The reports in the form that the controller takes.
     pub(crate) fn received(&self) -> BTreeMap<NodeName, ReceivedReport> {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         let to_received = |(n, (a, at)): (&NodeName, &(FullReport, Moment))| {
             (n.clone(), ReceivedReport { report: a.report.clone(), at: *at })
         };
@@ -72,7 +73,7 @@ impl ReportStore {
 
     /// The reports of the nodes that have missed none.
     pub(crate) fn fresh(&self) -> ClusterView {
-        let (now, reports) = (self.clock.now(), self.reports.lock().unwrap_or_else(PoisonError::into_inner));
+        let (now, reports) = (self.clock.now(), self.reports.lock());
         let fresh = reports.iter().filter(|(_, (_, at))| now.since(*at) < 2 * MAX_REPORT_GAP);
         ClusterView {
             reports: fresh.map(|(n, (r, _))| (n.clone(), r.clone())).collect(),
@@ -82,23 +83,23 @@ impl ReportStore {
 
     /// The nodes that still apply their log.
     pub(crate) fn applying(&self) -> BTreeSet<NodeName> {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         reports.iter().filter(|(_, (a, _))| a.is_applying).map(|(n, _)| n.clone()).collect()
     }
 
     pub(crate) fn services(&self) -> BTreeMap<NodeName, ServiceReport> {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         reports.iter().map(|(n, (a, _))| (n.clone(), a.service.clone())).collect()
     }
 
     pub(crate) fn problems(&self) -> BTreeMap<NodeName, Vec<Problem>> {
-        let reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
+        let reports = self.reports.lock();
         reports.iter().map(|(n, (a, _))| (n.clone(), a.known_problems())).collect()
     }
 
     /// Removes all reports. Called when this node no longer runs the controller.
     pub(crate) fn clear(&self) {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.reports.lock().clear();
     }
 }
 

@@ -1,9 +1,9 @@
 //! The routes that the tasks set and the endpoints read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::sync::atomic::AtomicU64;
 
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 use trine_config::READER_CONSISTENCY;
 use trine_endpoint::{BusySessions, MoveCounts, Route};

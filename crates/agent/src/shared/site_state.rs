@@ -30,8 +30,6 @@ pub(crate) struct SiteState {
     pub(crate) fed_to: watch::Sender<Option<u64>>,
     /// The term of a promotion, and since when the copy's position can't be read for it.
     pub(crate) failed_offers: watch::Sender<Option<(u64, trine_protocol::Moment)>>,
-    /// Why the claims can't be read, or are of no use.
-    pub(crate) problem: watch::Sender<Option<String>>,
     /// Whether a server that is not the engine's may run on the copy.
     pub(crate) has_foreign_server: watch::Sender<bool>,
 }

@@ -58,27 +58,8 @@ pub(crate) struct StoreState {
     pub(crate) settings_as_of: watch::Sender<Option<Moment>>,
     /// On the primary: looks at the settings at once.
     pub(crate) publish_now: Notify,
-    /// The present problems, as texts for people, by the task that has found them.
-    pub(crate) problems: watch::Sender<BTreeMap<StoreTask, String>>,
-    /// Set while this node is a clone that can't fetch missing data: a text for people.
-    pub(crate) clone_problem: watch::Sender<Option<String>>,
     /// Set while this node is a clone that lacks data.
     pub(crate) is_hydrating: AtomicBool,
-}
-
-/// The tasks that report problems, the most important first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum StoreTask {
-    Connection,
-    Loss,
-    Coordinator,
-    Shipper,
-    Backup,
-    Damage,
-    Clock,
-    Verification,
-    Expiry,
-    AccessRules,
 }
 
 /// A store that has passed its test.
@@ -307,39 +288,9 @@ impl Shipping {
 }
 
 impl StoreState {
-    /// Sets or ends the problem of a task, and logs a new problem.
-    pub(crate) fn set_problem(&self, task: StoreTask, problem: Option<String>) {
-        self.problems.send_modify(|problems| match problem {
-            Some(problem) => {
-                if !problems.contains_key(&task) {
-                    tracing::error!(problem, "the backups need attention");
-                }
-                problems.insert(task, problem);
-            }
-            None => drop(problems.remove(&task)),
-        });
-    }
-
-    pub(crate) fn has_problem(&self, task: StoreTask) -> bool {
-        self.problems.borrow().contains_key(&task)
-    }
-
     /// The instance of the open store.
     pub(crate) fn instance(&self) -> Option<String> {
         self.open.borrow().as_ref().map(|open| open.store.descriptor().instance.clone())
-    }
-
-    /// The open store, if it is the one that has this log. Otherwise the reason, for people.
-    pub(crate) fn store_of(&self, log: &LogId) -> Result<OpenStore, String> {
-        let Some(open) = self.open.borrow().clone() else {
-            let problem = self.problems.borrow().get(&StoreTask::Connection).cloned();
-            return Err(problem.unwrap_or_else(|| "the store is not open yet".to_owned()));
-        };
-        let descriptor = open.store.descriptor();
-        if descriptor.series != log.series || log.instance.as_ref() != Some(&descriptor.instance) {
-            return Err("the node uses another storage than the primary".to_owned());
-        }
-        Ok(open)
     }
 }
 

@@ -1,10 +1,11 @@
 //! How hard this node has to work, and how patient it therefore is. The rules are those of [`Patience`].
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use trine_platform::Clock;
 use trine_protocol::{ClusterState, Moment, NodeName, NodeWork, Patience, ServiceReport};
 
@@ -60,22 +61,18 @@ impl Strain {
         Self { clock, measured: Mutex::default() }
     }
 
-    fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.measured.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records by which factor waits for a processor have stretched the node's work.
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     pub(crate) fn record_work(&self, now: Moment, work: NodeWork, stretch: f64) {
         if work.cores * stretch >= IDLE_CORES || work.disk_bytes >= IDLE_DISK_BYTES {
-            self.measured().worked = now;
+            self.measured.lock().worked = now;
         }
         self.record(now, (stretch / PROCESSOR_SLACK) as u32);
     }
 
     /// When the node last did more than an idle one.
     pub(crate) fn last_work(&self) -> Moment {
-        self.measured().worked
+        self.measured.lock().worked
     }
 
     /// Records how long a small write has taken, or has taken so far.
@@ -83,7 +80,7 @@ impl Strain {
         if took < SLOW_WRITE {
             return;
         }
-        let mut measured = self.measured();
+        let mut measured = self.measured.lock();
         measured.slow_write = Some(now);
         let before = if has_ended { measured.slow_end.replace(now) } else { None };
         drop(measured);
@@ -95,7 +92,7 @@ impl Strain {
 
     /// Records a measured factor, or the one that the clock puts in its place.
     pub(crate) fn record(&self, now: Moment, factor: u32) {
-        let (factor, mut measured) = (self.clock.strain(factor), self.measured());
+        let (factor, mut measured) = (self.clock.strain(factor), self.measured.lock());
         measured.factors.retain(|(at, _)| now.since(*at) < MEMORY);
         if factor > 1 {
             measured.factors.push_back((now, factor));
@@ -106,7 +103,7 @@ impl Strain {
     }
 
     pub(crate) fn record_renewal(&self, from: &NodeName, strain: u32) {
-        self.measured().of_primary = (strain > 1).then(|| (from.clone(), self.clock.now(), strain));
+        self.measured.lock().of_primary = (strain > 1).then(|| (from.clone(), self.clock.now(), strain));
     }
 
     /// Adds what the primary's renewals say to the reports, among which its own may be old or missing.
@@ -114,7 +111,7 @@ impl Strain {
         &self,
         mut services: BTreeMap<NodeName, ServiceReport>,
     ) -> BTreeMap<NodeName, ServiceReport> {
-        let told = self.measured().of_primary.clone();
+        let told = self.measured.lock().of_primary.clone();
         if let Some((primary, _, strain)) = told.filter(|(_, at, _)| self.clock.now().since(*at) < MEMORY) {
             services.entry(primary).or_default().strain = strain;
         }
@@ -122,7 +119,7 @@ impl Strain {
     }
 
     pub(crate) fn record_fence(&self, now: Moment) {
-        let mut measured = self.measured();
+        let mut measured = self.measured.lock();
         let is_strained = measured.factor(now) > 1;
         measured.fences.retain(|(at, _)| now.since(*at) < FAILOVER_MEMORY);
         measured.fences.push((now, is_strained));
@@ -130,7 +127,7 @@ impl Strain {
 
     /// Returns a report with the fields about strain.
     pub(crate) fn report(&self, now: Moment) -> ServiceReport {
-        let (measured, mut report) = (self.measured(), ServiceReport::default());
+        let (measured, mut report) = (self.measured.lock(), ServiceReport::default());
         let counts = |(at, is_explained): &&(Moment, bool)| *is_explained && now.since(*at) < FAILOVER_MEMORY;
         report.strain = measured.factor(now);
         report.strained_failovers = measured.fences.iter().filter(counts).fold(0, |count, _| count + 1);

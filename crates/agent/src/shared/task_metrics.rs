@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
+use parking_lot::RwLock;
 use trine_config::Config;
 use trine_metrics::{Counter, Histogram, Metrics};
 use trine_protocol::NodeName;
@@ -81,12 +81,12 @@ impl TaskMetrics {
             let durations = metrics.lease_renewal_seconds.with([voter.as_str()]);
             (voter.clone(), Renewals { durations, average: AtomicU64::new(0) })
         });
-        *self.renewals.write().unwrap_or_else(PoisonError::into_inner) = renewals.collect();
+        *self.renewals.write() = renewals.collect();
     }
 
     /// Records how long a voter has taken to answer a request to renew the lease.
     pub(crate) fn record_renewal(&self, voter: &NodeName, duration: Duration) {
-        let Ok(renewals) = self.renewals.try_read() else { return };
+        let Some(renewals) = self.renewals.try_read() else { return };
         let Some(Renewals { durations, average }) = renewals.get(voter) else { return };
         durations.observe(duration);
         let latest = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
@@ -97,7 +97,7 @@ impl TaskMetrics {
     /// How long the other voters take to answer, in milliseconds, with one decimal. The average of about the
     /// last ten answers.
     pub(crate) fn round_trips_ms(&self, me: &NodeName) -> BTreeMap<NodeName, f64> {
-        let renewals = self.renewals.read().unwrap_or_else(PoisonError::into_inner);
+        let renewals = self.renewals.read();
         let others = renewals.iter().filter(|(voter, _)| *voter != me);
         let known = others.filter_map(|(voter, renewals)| {
             let nanos = renewals.average.load(Relaxed);

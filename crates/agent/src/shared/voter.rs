@@ -1,9 +1,10 @@
 //! This node's vote. Promises are on disk, grants only in memory.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use trine_platform::{Blocking, Clock, Disk, DiskError};
@@ -148,7 +149,7 @@ impl LocalVoter {
             return Ok(());
         }
         // It is always safe to refuse renewals before the promise is on disk.
-        self.voter().promise(epoch);
+        self.voter.lock().promise(epoch);
         self.save(PromiseRecord { epoch, lease_ms: 0 }).await
     }
 
@@ -166,13 +167,13 @@ impl LocalVoter {
 
     /// Whether this voter knows what it has promised.
     pub(crate) fn knows_promise(&self) -> bool {
-        self.voter().knows_promise()
+        self.voter.lock().knows_promise()
     }
 
     /// Makes a voter without a promise wait for a lease of the cluster's length, which its file may not know.
     /// The length reaches the disk with the first promise.
     pub(crate) async fn assume_lease(&self, lease_ms: u64) {
-        self.voter().assume_lease(self.started, Duration::from_millis(lease_ms));
+        self.voter.lock().assume_lease(self.started, Duration::from_millis(lease_ms));
         let mut file = self.file.lock().await;
         (file.record.lease_ms, file.is_written) = (file.record.lease_ms.max(lease_ms), false);
     }
@@ -181,7 +182,7 @@ impl LocalVoter {
     /// newer epoch before it lost its memory.
     pub(crate) async fn restore_promise(&self, epoch: Epoch) -> Result<(), DiskError> {
         self.promise(epoch).await?;
-        self.voter().restore_promise(epoch);
+        self.voter.lock().restore_promise(epoch);
         Ok(())
     }
 
@@ -199,7 +200,7 @@ impl LocalVoter {
         // know.
         let grant = loop {
             {
-                let mut voter = self.voter();
+                let mut voter = self.voter.lock();
                 if !voter.knows_promise() || self.longest_ms.load(Ordering::Relaxed) >= lease_ms {
                     break voter.renew(epoch, self.clock.now(), lease);
                 }
@@ -207,7 +208,7 @@ impl LocalVoter {
             self.save(PromiseRecord { epoch: Epoch::ZERO, lease_ms }).await?;
         };
         if grant == Grant::Granted {
-            *self.holder.lock().unwrap_or_else(PoisonError::into_inner) = Some((epoch, primary.clone()));
+            *self.holder.lock() = Some((epoch, primary.clone()));
         }
         Ok(grant)
     }
@@ -217,7 +218,7 @@ impl LocalVoter {
         let mut file = self.file.clone().lock_owned().await;
         {
             // Under this lock, no long lease is granted between the check and the new limit.
-            let (voter, usual) = (self.voter(), lease_for_voter(Duration::from_millis(usual_ms)));
+            let (voter, usual) = (self.voter.lock(), lease_for_voter(Duration::from_millis(usual_ms)));
             let is_needed = voter.lease_left(self.clock.now()) > usual || !voter.knows_promise();
             if is_needed || file.record.lease_ms <= usual_ms {
                 return Ok(());
@@ -230,37 +231,33 @@ impl LocalVoter {
 
     /// Whether the last lease that this voter has granted is that of `primary` for `epoch`.
     pub(crate) fn has_granted(&self, epoch: Epoch, primary: &NodeName) -> bool {
-        let holder = self.holder.lock().unwrap_or_else(PoisonError::into_inner);
+        let holder = self.holder.lock();
         holder.as_ref().is_some_and(|(e, p)| *e == epoch && p == primary)
     }
 
     /// Ends the lease of `epoch`: its primary has stopped serving.
     pub(crate) fn release(&self, epoch: Epoch) {
         let now = self.clock.now();
-        self.voter().release(epoch, now);
+        self.voter.lock().release(epoch, now);
     }
 
     /// Records that `epoch` has a primary. Its silence counts from now.
     pub(crate) fn observe_epoch(&self, epoch: Epoch) {
         let now = self.clock.now();
-        self.voter().record_primary(epoch, now);
+        self.voter.lock().record_primary(epoch, now);
     }
 
     /// The time until all leases that this voter may have granted are over.
     pub(crate) fn lease_left(&self) -> Duration {
         let now = self.clock.now();
-        self.voter().lease_left(now)
+        self.voter.lock().lease_left(now)
     }
 
     /// The time since this voter last renewed a lease, or learned of a new primary. What a lease has grown
     /// beyond these settings does not count.
     pub(crate) fn silence(&self, settings: &ClusterSettings) -> Duration {
         let now = self.clock.now();
-        self.voter().silence_beyond(now, Duration::from_millis(settings.lease_ms))
-    }
-
-    fn voter(&self) -> MutexGuard<'_, Voter> {
-        self.voter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.voter.lock().silence_beyond(now, Duration::from_millis(settings.lease_ms))
     }
 }
 
@@ -361,7 +358,7 @@ mod tests {
         }
 
         fn write(&self, name: &str, content: &[u8]) -> Result<(), DiskError> {
-            let first = self.first.lock().unwrap().take();
+            let first = self.first.lock().take();
             if let Some(goes_on) = first {
                 self.began.send_replace(true);
                 let _ = goes_on.recv();

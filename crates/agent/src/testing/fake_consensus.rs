@@ -1,11 +1,12 @@
 //! Consensus without other nodes.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use trine_config::Config;
@@ -107,12 +108,12 @@ impl FakeConsensus {
 
     /// The changes that this node has proposed.
     pub(crate) fn proposed(&self) -> Vec<Change> {
-        self.proposed.lock().unwrap().clone()
+        self.proposed.lock().clone()
     }
 
     /// The nodes whose vote was removed.
     pub(crate) fn removed(&self) -> Vec<NodeName> {
-        self.removed.lock().unwrap().clone()
+        self.removed.lock().clone()
     }
 
     fn commit(&self, command: &Command) -> ApplyOutcome {
@@ -135,7 +136,7 @@ impl FakeConsensus {
 impl Consensus for FakeConsensus {
     async fn propose(&self, command: Command, within: Duration) -> Result<ApplyOutcome, ConsensusError> {
         self.wait_for_leader(within).await?;
-        self.proposed.lock().unwrap().push(command.change.clone());
+        self.proposed.lock().push(command.change.clone());
         Ok(self.commit(&command))
     }
 
@@ -146,8 +147,8 @@ impl Consensus for FakeConsensus {
 
     async fn remove_voter(&self, name: &NodeName, within: Duration) -> Result<(), ConsensusError> {
         self.wait_for_leader(within).await?;
-        self.removed.lock().unwrap().push(name.clone());
-        self.strangers.lock().unwrap().remove(name);
+        self.removed.lock().push(name.clone());
+        self.strangers.lock().remove(name);
         Ok(())
     }
 
@@ -175,13 +176,7 @@ impl Consensus for FakeConsensus {
             leader: self.leader.borrow().clone(),
             logged: 0,
             applied: 0,
-            voters: self
-                .state
-                .borrow()
-                .next_voters()
-                .chain(&*self.strangers.lock().unwrap())
-                .cloned()
-                .collect(),
+            voters: self.state.borrow().next_voters().chain(&*self.strangers.lock()).cloned().collect(),
             learners: BTreeSet::new(),
             changing: false,
         }

@@ -2,8 +2,8 @@
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use rustix::io::Errno;
 use trine_platform::{Disk, DiskError};
 
@@ -17,12 +17,12 @@ pub(crate) struct FakeDisk {
 impl FakeDisk {
     /// Lets the next writes fail, each with one of these errors.
     pub(crate) fn fail(&self, errors: &[Errno]) {
-        self.errors.lock().unwrap().extend(errors);
+        self.errors.lock().extend(errors);
     }
 
     /// Whether all errors have been returned.
     pub(crate) fn has_failed(&self) -> bool {
-        self.errors.lock().unwrap().is_empty()
+        self.errors.lock().is_empty()
     }
 }
 
@@ -32,7 +32,7 @@ impl Disk for FakeDisk {
     }
 
     fn write(&self, name: &str, _: &[u8]) -> Result<(), DiskError> {
-        let error = self.errors.lock().unwrap().pop_front();
+        let error = self.errors.lock().pop_front();
         error.map_or(Ok(()), |error| {
             Err(DiskError { action: "write", path: PathBuf::from(name), source: error.into() })
         })

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_engine_core::{
     AdoptionResult, BackupSource, CommitTimes, Connections, CopyId, CopyState, Credentials, DataOrigin,
@@ -61,7 +62,7 @@ impl FakeEngine {
 
     /// Changes what the next inspection finds.
     pub(crate) fn change(&self, change: impl FnOnce(&mut Inspection)) {
-        let mut inspection = self.inspection.lock().unwrap();
+        let mut inspection = self.inspection.lock();
         change(&mut inspection);
         let process = match inspection.process {
             ProcessState::Hung => ProcessState::Running,
@@ -83,12 +84,12 @@ impl FakeEngine {
 
     /// Lets the next call of `method` fail.
     pub(crate) fn fail(&self, method: &'static str, error: EngineError) {
-        self.failures.lock().unwrap().insert(method, error);
+        self.failures.lock().insert(method, error);
     }
 
     /// Sets the answer of the next `follow`.
     pub(crate) fn answer_follow(&self, outcome: FollowOutcome) {
-        *self.follow_outcome.lock().unwrap() = Some(outcome);
+        *self.follow_outcome.lock() = Some(outcome);
     }
 
     /// Resets the log of the copy: from now on, each seal says so.
@@ -115,18 +116,18 @@ impl FakeEngine {
 
     /// The deadline of the guard. `None`: the guard is not armed.
     pub(crate) fn deadline(&self) -> Option<Moment> {
-        *self.deadline.lock().unwrap()
+        *self.deadline.lock()
     }
 
     /// Records a call, and waits while the method is held.
     async fn begin(&self, method: &'static str) -> Result<(), EngineError> {
         self.calls.send_modify(|calls| calls.push(method));
         let _ = self.held.subscribe().wait_for(|held| *held != Some(method)).await;
-        self.failures.lock().unwrap().remove(method).map_or(Ok(()), Err)
+        self.failures.lock().remove(method).map_or(Ok(()), Err)
     }
 
     fn seen(&self) -> Inspection {
-        self.inspection.lock().unwrap().clone()
+        self.inspection.lock().clone()
     }
 }
 
@@ -275,7 +276,7 @@ impl Replication for FakeEngine {
 
     async fn follow(&self, _: &Upstream, _: &EpochHistory) -> Result<FollowOutcome, EngineError> {
         self.begin("follow").await?;
-        let outcome = self.follow_outcome.lock().unwrap().take().unwrap_or(FollowOutcome::Streaming);
+        let outcome = self.follow_outcome.lock().take().unwrap_or(FollowOutcome::Streaming);
         self.change(|seen| seen.streaming = outcome == FollowOutcome::Streaming);
         Ok(outcome)
     }
@@ -346,7 +347,7 @@ impl Fencing for FakeEngine {
     }
 
     fn extend_deadline(&self, deadline: Moment) {
-        let mut known = self.deadline.lock().unwrap();
+        let mut known = self.deadline.lock();
         *known = (*known).max(Some(deadline));
     }
 

@@ -2,10 +2,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 use trine_platform::{BoxStream, Listener, Network};
@@ -23,7 +24,7 @@ impl FakeReceiver {
 
     /// The JSON of each request, in the order of their arrival. `null` stands for a request without a body.
     pub(crate) fn received(&self) -> Vec<Value> {
-        self.received.lock().unwrap().clone()
+        self.received.lock().clone()
     }
 
     /// Refuses all connections from now on, or accepts them again.
@@ -42,7 +43,7 @@ impl Network for FakeReceiver {
         let received = self.received.clone();
         tokio::spawn(async move {
             if let Some(request) = read_request(&mut far).await {
-                received.lock().unwrap().push(request);
+                received.lock().push(request);
                 let _ = far.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await;
                 // The client closes the connection.
                 let _ = far.read_u8().await;

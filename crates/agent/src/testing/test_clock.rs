@@ -1,8 +1,8 @@
 //! The clock of a node in a test.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 use trine_platform::Clock;
 use trine_protocol::{Moment, Patience};
@@ -36,11 +36,11 @@ impl Clock for TestClock {
     }
 
     fn patient(&self, usual: Duration) -> Duration {
-        self.patience.lock().unwrap().limit(usual)
+        self.patience.lock().limit(usual)
     }
 
     fn set_patience(&self, patience: Patience) {
-        *self.patience.lock().unwrap() = patience;
+        *self.patience.lock() = patience;
     }
 
     fn strain(&self, measured: u32) -> u32 {

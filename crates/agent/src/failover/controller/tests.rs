@@ -73,7 +73,7 @@ async fn a_damaged_log_is_set_aside_only_by_a_node_that_can_join_others() {
 /// Starts the checks of n2, and waits until they are done with n1 for the first time.
 async fn check_n1(t: &TestNode) {
     tokio::spawn(run_peer_checks(t.node.failover.clone()));
-    wait_until(|| t.node.failover.investigation.broken_links().contains_key(&name("n3"))).await;
+    wait_until(|| t.node.failover.investigation.broken_links.lock().contains_key(&name("n3"))).await;
 }
 
 fn problem_in_status(t: &TestNode, row: usize) -> String {
@@ -107,7 +107,7 @@ async fn a_node_of_an_older_generation_leaves_its_group() {
 #[tokio::test(start_paused = true)]
 async fn the_votes_of_strangers_are_shown_and_the_primary_removes_the_silent_ones_first() {
     let t = TestNode::new("n1").await;
-    t.consensus.strangers.lock().unwrap().extend(["n4", "n5"].map(name));
+    t.consensus.strangers.lock().extend(["n4", "n5"].map(name));
     assert!(!are_votes_settled(&t.node));
     assert!(problem_in_status(&t, 0).contains("n4 votes in consensus"));
     assert_eq!(votes::vote_finding(&t.node.failover).unwrap().places.len(), 2);

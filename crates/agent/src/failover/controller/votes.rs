@@ -14,7 +14,7 @@ const REMOVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What is wrong with the votes: the node that it is about, and a text with the cure.
 pub(crate) fn vote_problems(node: &Failover) -> Vec<(NodeName, String)> {
-    let mut all: Vec<_> = node.investigation.group_problems().clone().into_iter().collect();
+    let mut all: Vec<_> = node.investigation.group_problems.lock().clone().into_iter().collect();
     let state = node.state();
     if state.members.is_empty() {
         return all;

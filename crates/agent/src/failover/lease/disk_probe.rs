@@ -93,7 +93,7 @@ async fn probe_outside_folders(node: &Arc<Failover>) {
                 AbortOnDropHandle::new(tokio::spawn(async move { probe.run(&node).await }))
             });
         }
-        node.investigation.outside_failures().retain(|folder, _| folders.contains(folder));
+        node.investigation.outside_failures.lock().retain(|folder, _| folders.contains(folder));
         node.ticks.wait(LIST_INTERVAL).await;
     }
 }
@@ -109,7 +109,7 @@ fn outside_folders(node: &Failover) -> BTreeSet<PathBuf> {
     }
     // The open files of a database say nothing while it is stopped, and the disk is no better for that.
     if node.inspection.borrow().process != ProcessState::Running {
-        folders.extend(node.investigation.outside_failures().keys().cloned());
+        folders.extend(node.investigation.outside_failures.lock().keys().cloned());
     }
     folders
 }
@@ -137,7 +137,7 @@ fn with_volumes(node: &Failover, mut state: Probe) -> Vec<Probe> {
     let config = node.config();
     let note = |part, path: &Path, name| {
         let disk = ProbedDisk { path: path.display().to_string(), name, failure: None };
-        node.investigation.disks().insert(part, disk);
+        node.investigation.disks.lock().insert(part, disk);
     };
     let state_dir = config.state_dir();
     note(ReplacedPart::Machine, &state_dir, FileSystem::describe(&state_dir));
@@ -193,9 +193,9 @@ impl Probe {
             }
             match (errors, self.part, &self.folder) {
                 (0, Some(part), _) => {
-                    _ = node.investigation.disks().entry(part).and_modify(|d| d.failure = None)
+                    _ = node.investigation.disks.lock().entry(part).and_modify(|d| d.failure = None)
                 }
-                (0, None, Some(folder)) => _ = node.investigation.outside_failures().remove(folder),
+                (0, None, Some(folder)) => _ = node.investigation.outside_failures.lock().remove(folder),
                 _ => {}
             }
         }
@@ -238,12 +238,12 @@ impl Probe {
             // would do better.
             let folder = self.folder.clone().unwrap_or_default();
             let text = format!("{} {what}. Repair it (see `journalctl -k`)", folder.display());
-            if node.investigation.outside_failures().insert(folder, text).is_none() {
+            if node.investigation.outside_failures.lock().insert(folder, text).is_none() {
                 tracing::error!(folder = ?self.folder, what, "a disk fails");
             }
             return;
         };
-        let mut disks = node.investigation.disks();
+        let mut disks = node.investigation.disks.lock();
         let disk = disks.entry(part).or_default();
         let name = disk.name.clone();
         let cure = match part {

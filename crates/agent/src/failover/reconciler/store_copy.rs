@@ -215,7 +215,7 @@ async fn wait_stored(
     let store_with_log = |order: &Option<ShipOrder>| {
         let order =
             order.as_ref().filter(|o| o.log.epoch == history.epoch && o.stored >= Some(history.end))?;
-        node.store.store_of(&order.log).ok()
+        node.store_of(&order.log).ok()
     };
     let mut orders = node.store.order.subscribe();
     let found =

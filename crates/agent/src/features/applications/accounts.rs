@@ -10,6 +10,7 @@ use trine_protocol::AlarmKind;
 use trine_transport::check_client_tls;
 
 use super::Context;
+use crate::shared::ProblemSource;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -34,13 +35,13 @@ pub(crate) async fn run_account_check(node: Arc<Context>) {
         if let Some(found) = found {
             let text =
                 found.exposed.map(|finding| format!("{}: {}", finding.what, finding.places.join(", ")));
-            node.set_problem(AlarmKind::ExposedAccounts, text);
+            node.problems.set(AlarmKind::ExposedAccounts, text);
         }
         let files = node.config().client_tls_files();
         if files.iter().any(Option::is_some) {
             let checked =
                 Blocking::Threads.run(move || check_client_tls(&files).err().map(|e| e.to_string()));
-            node.set_problem(AlarmKind::CertificateFiles, checked.await);
+            node.problems.set(ProblemSource::ClientTls, checked.await);
         }
         tokio::select! {
             () = sleep(INTERVAL) => {}

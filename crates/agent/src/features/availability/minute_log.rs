@@ -1,8 +1,9 @@
 //! The minutes that this node has probed, on its disk: one file for each month (`availability-2026-12`).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use trine_availability::{FileEnd, MINUTE_FILE_HEADER, MinuteFile, MinuteRecord, Month, encode_minute};
 use trine_platform::{Disk, DiskError};
 
@@ -44,15 +45,11 @@ impl MinuteLog {
 
     /// The first minute on the disk. `None`: there is none.
     pub(super) async fn oldest(self: &Arc<Self>) -> Result<Option<u64>, DiskError> {
-        if let Some(oldest) = self.known().oldest {
+        if let Some(oldest) = self.known.lock().oldest {
             return Ok(Some(oldest));
         }
         let log = self.clone();
         self.disk.blocking().run(move || log.find_oldest()).await
-    }
-
-    fn known(&self) -> MutexGuard<'_, KnownFiles> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn append_blocking(&self, minutes: &[(u64, MinuteRecord)]) -> Result<(), DiskError> {
@@ -62,13 +59,13 @@ impl MinuteLog {
         }
         for (month, records) in by_month {
             // After a write that fails, the end of the file is unknown.
-            if !self.known().complete.remove(&month) {
+            if !self.known.lock().complete.remove(&month) {
                 self.prepare(month)?;
             }
             self.disk.append(&file_name(month), &records)?;
-            self.known().complete.insert(month);
+            self.known.lock().complete.insert(month);
         }
-        self.known().oldest.take_if(|oldest| minutes.iter().any(|(minute, _)| minute < oldest));
+        self.known.lock().oldest.take_if(|oldest| minutes.iter().any(|(minute, _)| minute < oldest));
         Ok(())
     }
 
@@ -103,7 +100,7 @@ impl MinuteLog {
         let months = self.months()?;
         for month in months.iter().take(months.len().saturating_sub(MAX_FILES)) {
             self.disk.remove(&file_name(*month))?;
-            self.known().oldest = None;
+            self.known.lock().oldest = None;
         }
         Ok(())
     }
@@ -123,7 +120,7 @@ impl MinuteLog {
         for month in self.months()? {
             let oldest = self.read_blocking(month)?.into_iter().map(|(minute, _)| minute).min();
             if oldest.is_some() {
-                self.known().oldest = oldest;
+                self.known.lock().oldest = oldest;
                 return Ok(oldest);
             }
         }

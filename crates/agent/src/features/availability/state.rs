@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_api::AvailabilityReport;
 use trine_availability::{MinuteRecord, Month, ProbeRecord, Recorder};
@@ -47,23 +48,19 @@ impl Availability {
         }
     }
 
-    fn recorder(&self) -> MutexGuard<'_, Recorder> {
-        self.recorder.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records a probe of this node.
     pub(crate) fn record(&self, probe: &ProbeRecord) {
-        self.recorder().record(probe);
+        self.recorder.lock().record(probe);
     }
 
     /// Writes the minutes before `now` to the disk. After an error they stay in memory for the next try.
     pub(crate) async fn save(&self, now: u64) -> Result<(), DiskError> {
-        let finished = self.recorder().unsaved(now);
+        let finished = self.recorder.lock().unsaved(now);
         if finished.is_empty() {
             return Ok(());
         }
         self.saved.append(finished.clone()).await?;
-        self.recorder().mark_saved(&finished);
+        self.recorder.lock().mark_saved(&finished);
         Ok(())
     }
 
@@ -82,14 +79,14 @@ impl Availability {
             })
         });
         self.saved.append(theirs.clone()).await?;
-        self.recorder().adopt(&theirs);
+        self.recorder.lock().adopt(&theirs);
         Ok(())
     }
 
     /// The minutes in this range, which must lie in one month.
     pub(crate) async fn minutes(&self, range: Range<u64>) -> Result<Vec<(u64, MinuteRecord)>, DiskError> {
         let (recent, is_complete) = {
-            let recorder = self.recorder();
+            let recorder = self.recorder.lock();
             (recorder.minutes(range.clone()), recorder.covers(range.start))
         };
         if is_complete {
@@ -105,7 +102,7 @@ impl Availability {
 
     /// The first minute that this node has recorded and still keeps.
     pub(crate) async fn oldest(&self) -> Result<Option<u64>, DiskError> {
-        let recent = self.recorder().minutes(0..u64::MAX).first().map(|(minute, _)| *minute);
+        let recent = self.recorder.lock().minutes(0..u64::MAX).first().map(|(minute, _)| *minute);
         Ok(self.saved.oldest().await?.or(recent))
     }
 }
@@ -145,9 +142,9 @@ mod tests {
         }
         disk.fail(&[Errno::NOSPC]);
         assert!(availability.save(8).await.is_err());
-        assert_eq!(availability.recorder().unsaved(8).len(), 1);
+        assert_eq!(availability.recorder.lock().unsaved(8).len(), 1);
         availability.save(8).await.unwrap();
-        assert!(availability.recorder().unsaved(8).is_empty());
+        assert!(availability.recorder.lock().unsaved(8).is_empty());
         assert_eq!(availability.minutes(0..100).await.unwrap().len(), 2);
         assert_eq!(availability.oldest().await.unwrap(), Some(7));
     }

@@ -1,10 +1,10 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_availability::{MinuteRecord, ProbeOutcome, ProbeRecord};
 use trine_endpoint::Route;
@@ -29,8 +29,8 @@ struct FakeNetwork {
 #[async_trait]
 impl Network for FakeNetwork {
     async fn connect(&self, to: SocketAddr) -> io::Result<BoxStream> {
-        self.connections.lock().unwrap().push(to.ip());
-        if self.lost.lock().unwrap().contains(&to.ip()) {
+        self.connections.lock().push(to.ip());
+        if self.lost.lock().contains(&to.ip()) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         Ok(Box::new(tokio::io::duplex(1024).0))
@@ -149,7 +149,7 @@ impl TestProber {
 
     /// The last parts of the addresses to which this node has connected.
     fn connections(&self) -> Vec<u8> {
-        let connections = std::mem::take(&mut *self.network.connections.lock().unwrap());
+        let connections = std::mem::take(&mut *self.network.connections.lock());
         let last = |address: IpAddr| match address {
             IpAddr::V4(address) => address.octets()[3],
             IpAddr::V6(address) => address.octets()[15],
@@ -270,12 +270,12 @@ async fn a_probe_goes_on_to_the_endpoint_of_another_node() {
         (outcome, p.connections())
     };
     assert_eq!(probe().await, (ProbeOutcome::Served, vec![2]));
-    p.network.lost.lock().unwrap().insert([10, 0, 0, 2].into());
+    p.network.lost.lock().insert([10, 0, 0, 2].into());
     assert_eq!(probe().await, (ProbeOutcome::Served, vec![2, 3]));
     assert_eq!(probe().await, (ProbeOutcome::Served, vec![3]));
-    p.network.lost.lock().unwrap().insert([10, 0, 0, 3].into());
+    p.network.lost.lock().insert([10, 0, 0, 3].into());
     assert_eq!(probe().await, (ProbeOutcome::Served, vec![3, 2, 1]));
-    p.network.lost.lock().unwrap().insert([10, 0, 0, 1].into());
+    p.network.lost.lock().insert([10, 0, 0, 1].into());
     assert_eq!(probe().await, (ProbeOutcome::Failed, vec![2, 3, 1]));
 }
 
@@ -286,11 +286,11 @@ async fn probes_that_keep_failing_are_a_problem() {
     let is_problem =
         || own_report(&p.t.node).problems.iter().any(|problem| problem.kind == AlarmKind::WriterEndpoint);
     let all = [1, 2, 3].map(|last: u8| IpAddr::from([10, 0, 0, last]));
-    p.network.lost.lock().unwrap().extend(all);
+    p.network.lost.lock().extend(all);
     sleep(Duration::from_secs(10)).await;
     assert!(!is_problem());
     wait_until(is_problem).await;
-    p.network.lost.lock().unwrap().clear();
+    p.network.lost.lock().clear();
     wait_until(|| !is_problem()).await;
 }
 

@@ -56,7 +56,7 @@ async fn run_updates(NodeNames { node, resolver }: &NodeNames, updater: &DnsUpda
         let leads = leaders.borrow_and_update().as_ref() == Some(node.me());
         if !leads {
             pause = FIRST_PAUSE;
-            node.set_problem(AlarmKind::DnsUpdate, None);
+            node.problems.set(AlarmKind::DnsUpdate, None);
         }
         let view = view(node, resolver);
         let addresses: Vec<(NodeName, IpAddr)> =
@@ -69,14 +69,14 @@ async fn run_updates(NodeNames { node, resolver }: &NodeNames, updater: &DnsUpda
                     tracing::info!(%server, %epoch, has_changed, "the DNS server has the cluster's names");
                     written = names;
                     pause = FIRST_PAUSE;
-                    node.set_problem(AlarmKind::DnsUpdate, None);
+                    node.problems.set(AlarmKind::DnsUpdate, None);
                 }
                 Err(error) => {
                     let (server, error) = (updater.server(), error_chain(&error));
                     tracing::warn!(%server, error, "can't write the names to the DNS server; the agent tries \
                         again");
                     let problem = format!("the names on the DNS server {server} are old: {error}");
-                    node.set_problem(AlarmKind::DnsUpdate, Some(problem));
+                    node.problems.set(AlarmKind::DnsUpdate, Some(problem));
                     // If only the answer was lost, the server has the new names.
                     written = None;
                     // A new epoch does not have to wait.

@@ -1,7 +1,8 @@
 //! Hands a drill from the API to the task that runs drills.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use trine_api::{ApiError, DrillStatus, Status};
 use trine_drill::{DrillCluster, DrillDatabase, DrillPlan};
@@ -33,7 +34,7 @@ pub(crate) struct DrillQueue {
 impl DrillQueue {
     /// Adds a drill.
     pub(crate) fn add(&self, job: DrillJob) {
-        *self.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(job);
+        *self.next.lock() = Some(job);
         self.added.notify_one();
     }
 
@@ -41,7 +42,7 @@ impl DrillQueue {
     pub(crate) async fn next(&self) -> DrillJob {
         loop {
             self.added.notified().await;
-            let next = self.next.lock().unwrap_or_else(PoisonError::into_inner).take();
+            let next = self.next.lock().take();
             if let Some(job) = next {
                 return job;
             }

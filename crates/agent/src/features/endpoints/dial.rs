@@ -196,7 +196,12 @@ impl Dialer for NodeDialer {
             Target::Remote(name) => name,
             Target::Replica(name) => {
                 let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
-                return node.registry.registered().get(name).map_or(0.0, |r| r.status(now, max_lag).weight);
+                return node
+                    .registry
+                    .registered
+                    .lock()
+                    .get(name)
+                    .map_or(0.0, |r| r.status(now, max_lag).weight);
             }
         };
         // Replicas are there to take the readers off the primary.

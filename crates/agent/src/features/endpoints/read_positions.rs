@@ -3,7 +3,7 @@
 //! connection and their thread with the heartbeat.
 
 use std::io;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -55,7 +55,7 @@ pub(super) fn ask(
         tokio::spawn(keep_asking(Arc::downgrade(node), whom.clone(), is_primary, waiters));
         queue
     };
-    let mut queues = node.routes.strong.queues.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut queues = node.routes.strong.queues.lock();
     queues.retain(|_, queue| !queue.is_closed());
     let (tell, answer) = oneshot::channel();
     let _ = queues.entry((whom.clone(), is_primary)).or_insert_with(start).send((wanted, tell));

@@ -3,10 +3,11 @@
 //! Each line of a file is one event in JSON. The name of a file contains the number and the day of its first
 //! event (`events-000000000001-2026-12-21.jsonl`), so that a person can find a day without a running agent.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use jiff::civil::Date;
 use jiff::{Timestamp, ToSpan};
+use parking_lot::Mutex;
 use serde::Deserialize;
 use trine_platform::{Disk, DiskError};
 use trine_protocol::Event;
@@ -64,24 +65,20 @@ impl EventLog {
         Self { disk, files: Mutex::new(files) }
     }
 
-    fn files(&self) -> MutexGuard<'_, Files> {
-        self.files.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The number of the last event, or 0 if there is none.
     pub(crate) fn last(&self) -> u64 {
-        self.files().last
+        self.files.lock().last
     }
 
     /// Like [`Self::last`], but never waits for the disk. `None`: a write is under way.
     pub(crate) fn last_if_idle(&self) -> Option<u64> {
-        self.files.try_lock().ok().map(|files| files.last)
+        self.files.try_lock().map(|files| files.last)
     }
 
     /// Appends events, which must be sorted by number. Events that are already in the log are ignored.
     pub(crate) async fn append(self: &Arc<Self>, events: Vec<Event>) -> Result<(), DiskError> {
         let log = self.clone();
-        self.disk.blocking().run(move || log.files().append(&*log.disk, &events)).await
+        self.disk.blocking().run(move || log.files.lock().append(&*log.disk, &events)).await
     }
 
     /// Reads at most `limit` events, oldest first: those with a number greater than `after` and a time of at
@@ -97,7 +94,7 @@ impl EventLog {
     }
 
     fn read_blocking(&self, after: u64, since_ms: u64, limit: usize) -> Result<Vec<Event>, DiskError> {
-        let files = self.files().all.clone();
+        let files = self.files.lock().all.clone();
         let begins_before = |f: &EventFile| f.first <= after + 1 || f.day < day_of(since_ms);
         let start = files.iter().rposition(begins_before).unwrap_or(0);
         let mut found = Vec::new();

@@ -26,7 +26,7 @@ pub(super) async fn find_moved_members(node: &Context, known: watch::Receiver<No
     let (mut moved, port) = (BTreeMap::<NodeName, String>::new(), node.config().ports.peer);
     loop {
         let (before, mut now) = (std::mem::take(&mut moved), known.borrow().clone());
-        candidates.append(&mut node.paths.announced());
+        candidates.append(&mut node.paths.announced.lock());
         for (name, address) in candidates.clone() {
             let name = &name;
             let Some(members) = now.members.as_mut() else { break };

@@ -88,7 +88,7 @@ async fn next_loss(node: &Context) -> LostMajority {
     }
     let raised_ms = node.clock.wall_ms();
     let since_ms = raised_ms.saturating_sub(ALARM_AFTER.as_secs() * 1000);
-    let links = node.investigation.broken_links().clone();
+    let links = node.investigation.broken_links.lock().clone();
     let link =
         |(other, error): (NodeName, String)| (format!("link to {other}"), strip_os_error_codes(&error));
     LostMajority { since_ms, raised_ms, over_ms: None, evidence: links.into_iter().map(link).collect() }

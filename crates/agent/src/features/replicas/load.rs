@@ -21,7 +21,7 @@ pub(super) async fn observe(node: &Context) {
             .cpu_percent
             .send_replace((metric == ScalingMetric::Cpu).then(|| meter.percent()).flatten());
         let (now, max_lag) = (node.clock.now(), node.config().endpoint.reader_max_lag);
-        let mut reporting: Vec<Registration> = node.registry.registered().values().cloned().collect();
+        let mut reporting: Vec<Registration> = node.registry.registered.lock().values().cloned().collect();
         reporting.retain(|r| !r.is_silent(now));
         let statuses: Vec<ReplicaStatus> = reporting.iter().map(|r| r.status(now, max_lag)).collect();
         let observed: Vec<ObservedReplica> = reporting.iter().zip(&statuses).map(observed).collect();
@@ -30,7 +30,7 @@ pub(super) async fn observe(node: &Context) {
         node.registry.autoscaler(|autoscaler| autoscaler.observe(now, &observed, load));
         let problem = node.registry.autoscaler(|autoscaler| autoscaler.problem()).flatten();
         let problem = problem.filter(|_| node.consensus.is_leader());
-        node.set_problem(AlarmKind::Autoscaling, problem);
+        node.problems.set(AlarmKind::Autoscaling, problem);
     }
 }
 

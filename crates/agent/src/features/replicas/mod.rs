@@ -72,7 +72,7 @@ pub(crate) fn replica_statuses(node: &Context) -> Vec<ReplicaStatus> {
         }
         status
     };
-    node.registry.registered().values().map(status).collect()
+    node.registry.registered.lock().values().map(status).collect()
 }
 
 /// The state of the autoscaling. `None`: it is not configured.

@@ -71,7 +71,7 @@ fn register(node: &Context, report: ReplicaReport) -> Result<(), ApiError> {
         return Err(wrong_series);
     }
 
-    let mut registered = node.registry.registered();
+    let mut registered = node.registry.registered.lock();
     let is_same_process = |known: &Registration| {
         known.report.certificate == report.certificate && known.report.address == report.address
     };

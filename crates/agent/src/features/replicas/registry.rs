@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use trine_api::{ReplicaReport, ReplicaState, ReplicaStatus};
@@ -29,7 +30,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1500);
 #[derive(Debug)]
 pub(crate) struct ReplicaRegistry {
     network: Arc<dyn Network>,
-    registered: Mutex<BTreeMap<NodeName, Registration>>,
+    /// The replicas, by name.
+    pub(crate) registered: Mutex<BTreeMap<NodeName, Registration>>,
     autoscaler: Option<Mutex<Autoscaler>>,
     /// Notified when a replica comes, goes, or changes its state.
     pub(crate) changed: Notify,
@@ -113,14 +115,9 @@ impl ReplicaRegistry {
         }
     }
 
-    /// The replicas, by name.
-    pub(crate) fn registered(&self) -> MutexGuard<'_, BTreeMap<NodeName, Registration>> {
-        self.registered.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Calls `with` with the autoscaler. `None`: the autoscaling is not configured.
     pub(crate) fn autoscaler<T>(&self, with: impl FnOnce(&mut Autoscaler) -> T) -> Option<T> {
-        Some(with(&mut self.autoscaler.as_ref()?.lock().unwrap_or_else(PoisonError::into_inner)))
+        Some(with(&mut self.autoscaler.as_ref()?.lock()))
     }
 
     /// Opens a connection to a replica's database. After a failure, the replica gets no sessions until a
@@ -134,7 +131,7 @@ impl ReplicaRegistry {
         has_rules: bool,
     ) -> io::Result<BoxStream> {
         let usable =
-            self.registered().get(name).filter(|r| r.contact == Some(Ok(()))).map(|r| r.link.clone());
+            self.registered.lock().get(name).filter(|r| r.contact == Some(Ok(()))).map(|r| r.link.clone());
         let link = usable.ok_or_else(|| io::Error::other(format!("the replica {name} can't be reached")))?;
         let opened = match self.connect(name, link.open_client(&*self.network, origin)).await? {
             None if !has_rules => self.connect(name, link.open_session(&*self.network)).await?,
@@ -145,7 +142,8 @@ impl ReplicaRegistry {
 
     /// Opens a connection for a client's `KILL`.
     pub(crate) async fn open_kill(&self, name: &NodeName) -> io::Result<BoxStream> {
-        let link = self.registered().get(name).map(|r| r.link.clone()).ok_or(io::ErrorKind::NotConnected)?;
+        let link =
+            self.registered.lock().get(name).map(|r| r.link.clone()).ok_or(io::ErrorKind::NotConnected)?;
         link.open_kill(&*self.network).await?.ok_or_else(|| io::ErrorKind::Unsupported.into())
     }
 
@@ -158,7 +156,7 @@ impl ReplicaRegistry {
         let opened =
             timeout(CONNECT_TIMEOUT, open).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         let contact = opened.as_ref().map(drop).map_err(|error| strip_os_error_codes(&error.to_string()));
-        if let Some(registration) = self.registered().get_mut(name) {
+        if let Some(registration) = self.registered.lock().get_mut(name) {
             let is_reached = contact.is_ok();
             if registration.contact.replace(contact).map(|before| before.is_ok()) != Some(is_reached) {
                 self.changed.notify_one();

@@ -45,7 +45,7 @@ pub(super) async fn keep_route(node: &Arc<Context>) {
 
 fn expire(node: &Arc<Context>) {
     let now = node.clock.now();
-    node.registry.registered().retain(|name, registration| {
+    node.registry.registered.lock().retain(|name, registration| {
         if now.since(registration.heard_at) < EXPIRY {
             return true;
         }
@@ -74,12 +74,12 @@ fn publish(node: &Context) -> bool {
     });
     let problem =
         statuses.iter().find_map(|s| Some(format!("read replica {}: {}", s.name, s.problem.as_ref()?)));
-    node.set_problem(AlarmKind::Replicas, problem);
+    node.problems.set(AlarmKind::Replicas, problem);
     !statuses.is_empty()
 }
 
 fn without_contact(node: &Context) -> Vec<(NodeName, ReplicaLink)> {
-    let registered = node.registry.registered();
+    let registered = node.registry.registered.lock();
     let unproven = registered.iter().filter(|(_, r)| r.contact != Some(Ok(())) && !r.is_obsolete);
     unproven.map(|(name, registration)| (name.clone(), registration.link.clone())).collect()
 }

@@ -9,7 +9,7 @@ use trine_api::NodeTlsFiles;
 use trine_config::{Config, EngineKind, Secrets};
 use trine_engine_core::{Credentials, Passwords};
 use trine_platform::Disk;
-use trine_protocol::{AlarmKind, Change, ClusterState, PendingRestart, Problem, Record, SpecificationEdit};
+use trine_protocol::{AlarmKind, Change, ClusterState, PendingRestart, Record, SpecificationEdit};
 use trine_transport::pem;
 
 use super::state::{RotationState, SecretHistory, SecretsRecord};
@@ -87,10 +87,10 @@ impl Keeper {
             ))
         });
         self.node.peers.identity().rotated().set(rotated.collect());
-        let refused = self.reload_certificates().await.err().map(|why| {
-            Problem::new(AlarmKind::CertificateFiles, format!("the files in tls/ are refused: {why}"))
-        });
+        let refused = self.reload_certificates().await.err();
         let node = &self.node;
+        let refused = refused.map(|why| format!("the files in tls/ are refused: {why}"));
+        node.problems.set(AlarmKind::CertificateFiles, refused);
         let ends = self.ends.get_or_insert_with(|| {
             let (files, is_postgres) =
                 (node.known.tls.borrow(), node.config().engine.kind == EngineKind::Postgres);
@@ -102,7 +102,9 @@ impl Keeper {
             node.metrics.certificate_expiry_time_seconds.set([*which], *end as f64);
         }
         let expiry = expiry::problem(node.me(), ends, node.clock.wall().as_secs().cast_signed());
-        node.known.problems.send_replace(refused.into_iter().chain(expiry).collect());
+        for kind in [AlarmKind::CertificateExpiry, AlarmKind::CertificateExpiryClose] {
+            node.problems.set(kind, expiry.clone().filter(|p| p.kind == kind).map(|p| p.text));
+        }
     }
 
     async fn reload_certificates(&mut self) -> Result<(), String> {

@@ -167,7 +167,7 @@ fn effects(
     if is_app && before.old_app_until_ms.is_some() {
         effects.push("The grace time of the last rotation ends".to_owned());
     }
-    let has_replicas = !node.registry.registered().is_empty();
+    let has_replicas = !node.registry.registered.lock().is_empty();
     if has_replicas && secret == SecretKind::ApiToken {
         effects.push(format!(
             "The token of the read replicas {old}: on other machines, write the new one of `trine \

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, Notify, watch};
 use trine_api::NodeTlsFiles;
 use trine_config::Secrets;
-use trine_protocol::{ClusterState, PendingRestart, Problem, Record};
+use trine_protocol::{ClusterState, PendingRestart, Record};
 
 #[derive(Default)]
 pub(crate) struct RotationState {
@@ -16,7 +16,6 @@ pub(crate) struct RotationState {
     pub(crate) tls: watch::Sender<NodeTlsFiles>,
     /// The certificates that the database has got.
     pub(crate) database_tls: watch::Sender<NodeTlsFiles>,
-    pub(crate) problems: watch::Sender<Vec<Problem>>,
     /// The record that the node has last worked on, and what is left to do for it.
     pub(crate) progress: watch::Sender<(Option<SecretsRecord>, Option<PendingRestart>)>,
     pub(crate) look_now: Notify,

@@ -12,7 +12,7 @@ use super::chain::{Chain, failed};
 use super::settings::own_settings;
 use super::visits::{add_visit, name_heirs, visit};
 use crate::features::store;
-use crate::shared::Core;
+use crate::shared::{Core, ProblemSource};
 
 /// The time between two listings of the claims, and of the other series.
 const LISTING_INTERVAL: Duration = Duration::from_secs(60);
@@ -37,7 +37,7 @@ pub(super) async fn keep_current(node: &Arc<Core>, effects: &dyn Effects) {
                 (listing_due, listed_term) = (node.clock.now() + LISTING_INTERVAL, site.term);
                 departure = find_departure(node, site, &open.store).await;
             }
-            node.site.problem.send_replace(failure.or(departure.clone()));
+            node.problems.set(ProblemSource::Site, failure.or(departure.clone()));
         }
         if works {
             worked_at = node.clock.now();

@@ -21,7 +21,7 @@ use trine_protocol::{
 };
 use trine_store::{SiteAccess, StoredClaim};
 
-use crate::shared::Core;
+use crate::shared::{Core, ProblemSource};
 
 pub(crate) use chain::Chain;
 pub(crate) use requests::{change, check_versions, own_series, record, status};
@@ -101,7 +101,7 @@ pub(crate) async fn run_site(node: Arc<Core>, effects: Arc<dyn Effects>, threads
                 () = worker::supervise(&node, &*effects) => {}
             }
             node.site.report.send_replace(trine_protocol::SiteReport::default());
-            node.site.problem.send_replace(None);
+            node.problems.set(ProblemSource::Site, None);
             node.site.has_foreign_server.send_replace(false);
             worker::forget_source(&node).await;
         };

@@ -7,7 +7,7 @@ use std::time::Duration;
 use trine_engine_core::{LogHolder, LogRetention};
 use trine_protocol::{CopyState, NodeName};
 
-use crate::shared::Core;
+use crate::shared::{Core, ProblemSource};
 
 /// The pause between two rounds for each free GiB, because a small disk fills in seconds.
 const PAUSE_PER_GIB: Duration = Duration::from_millis(200);
@@ -25,7 +25,7 @@ pub(crate) async fn run_log_trimmer(node: Arc<Core>, engine: Arc<dyn LogRetentio
         if room.held.is_none() {
             was_well = now;
         }
-        node.disks.held_log.send_replace(room.held.filter(|_| now.since(was_well) >= HELD_FOR));
+        node.problems.set(ProblemSource::HeldLog, room.held.filter(|_| now.since(was_well) >= HELD_FOR));
         node.ticks.wait(PAUSE_PER_GIB * (room.free >> 30).clamp(1, MAX_COUNTED_GIB) as u32).await;
     }
 }

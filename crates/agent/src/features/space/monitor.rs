@@ -8,7 +8,7 @@ use trine_platform::{Disk, DiskRole, FreeSpace};
 use trine_protocol::{CopyState, EventKind, Evidence};
 
 use super::ballast;
-use crate::shared::Core;
+use crate::shared::{Core, ProblemSource};
 
 /// The time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,7 +45,7 @@ pub(crate) async fn run_disk_space_monitor(node: Arc<Core>, disk: Arc<dyn Disk>)
             (shortage(&config, &*there, before), full_temp(&config))
         };
         let (shortage, temp) = disk.blocking().run(check).await;
-        node.disks.full_temp.send_replace(temp);
+        node.problems.set(ProblemSource::TempDisk, temp);
         let short = shortage.is_some();
         if short && !before && node.serving.epoch().is_some() {
             warn_standbys(&node).await;

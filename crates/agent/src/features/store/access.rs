@@ -46,7 +46,7 @@ pub(super) async fn publish_rules(cx: &Context, epoch: Epoch) {
                 let problem = error.filter(|_| failures >= MAX_FAILURES).map(|error| {
                     format!("read replicas and restores can't learn the settings: {}", error_chain(&error))
                 });
-                state.set_problem(StoreTask::AccessRules, problem);
+                cx.node.problems.set(StoreTask::AccessRules, problem);
             }
             if due.is_some() && failures == 0 {
                 state.settings_as_of.send_replace(Some(began));

@@ -64,7 +64,7 @@ pub(super) async fn admit_clients(cx: &Context) {
             node.serving.admit();
             tracing::info!(epoch = %stored.epoch, "clients are served");
             node.spawn_record_event(EventKind::Notification, text, Evidence::new());
-            if let Ok(open) = node.store.store_of(&order.log) {
+            if let Ok(open) = node.store_of(&order.log) {
                 // If the reservation stays, the claims still keep an empty database out.
                 tokio::spawn(async move { drop(open.store.end_reservation().await) });
             }
@@ -74,7 +74,7 @@ pub(super) async fn admit_clients(cx: &Context) {
 
 /// Whether the store has a base backup, and its log up to `stored`.
 async fn is_restorable(node: &Core, order: &ShipOrder, stored: Position) -> bool {
-    let Ok(open) = node.store.store_of(&order.log) else { return false };
+    let Ok(open) = node.store_of(&order.log) else { return false };
     let look = async {
         let backups = open.store.backups().await?;
         match backups.iter().rfind(|backup| order.history.contains(backup.end)) {

@@ -37,8 +37,8 @@ pub(super) async fn watch(cx: &Context) {
         if !is_shipper {
             forget(node).await;
             state.survey.send_replace(None);
-            state.set_problem(StoreTask::Loss, None);
-            state.set_problem(StoreTask::Damage, None);
+            node.problems.set(StoreTask::Loss, None);
+            node.problems.set(StoreTask::Damage, None);
         } else if look(node).await.is_err() {
             // The schedule meets the same error, and reports it.
             sleep(RETRY_PAUSE).await;
@@ -74,7 +74,7 @@ pub(super) async fn look(node: &Arc<Core>) -> Result<Option<Audit>, StoreError> 
     let known = last.take().filter(|audit| {
         (&audit.log, audit.round) == (&order.log, order.audit_round) && node.clock.now() < audit.until
     });
-    let audit = match (state.store_of(&order.log), known) {
+    let audit = match (node.store_of(&order.log), known) {
         (Ok(_), Some(known)) => known,
         (Ok(open), None) if order.stored.is_some() => {
             let made = make_audit(node, config, auditor, &open.store, &order).await;
@@ -85,7 +85,7 @@ pub(super) async fn look(node: &Arc<Core>) -> Result<Option<Audit>, StoreError> 
             made?
         }
         _ => {
-            if state.has_problem(StoreTask::Connection) {
+            if node.problems.get(StoreTask::Connection).is_some() {
                 tell(None, None);
             }
             return Ok(None);
@@ -116,7 +116,7 @@ async fn make_audit(
     }
     let mut found = check_newest(node, auditor, store, order).await?;
     let took = node.clock.now().since(began);
-    if !node.store.has_problem(StoreTask::Loss) && describe_loss(order, &found).is_some() {
+    if node.problems.get(StoreTask::Loss).is_none() && describe_loss(order, &found).is_some() {
         sleep(CONFIRM_PAUSE).await;
         found = check_newest(node, auditor, store, order).await?;
         // A directory that is not mounted seems to have lost everything.
@@ -125,7 +125,7 @@ async fn make_audit(
             let why = if has_replay_gap(store, order, &found).await? { REPLAY_GAP.to_owned() } else { why };
             let text =
                 format!("the store can't restore the newest state until a new base backup is made: {why}");
-            node.store.set_problem(StoreTask::Loss, Some(text.clone()));
+            node.problems.set(StoreTask::Loss, Some(text.clone()));
             tokio::spawn(raise_alarm(node.clone(), AlarmKind::Store, text));
         }
     }
@@ -136,7 +136,7 @@ async fn make_audit(
     }
     let (backup, loss) = (found.0.filter(|_| found.1.is_none()), found.1.map(Arc::new));
     if backup.is_some() {
-        node.store.set_problem(StoreTask::Loss, None);
+        node.problems.set(StoreTask::Loss, None);
     }
     let least = if config.url.directory().is_some() { DIRECTORY_INTERVAL } else { INTERVAL };
     let for_packs = PAUSE_PER_PACK * u32::try_from(auditor.listed_objects).unwrap_or(u32::MAX);
@@ -165,7 +165,7 @@ async fn check_newest(
     let newest = backups.into_iter().rfind(|backup| backup.name.is_none());
     let suspect = newest.as_ref().filter(|backup| backup.suspect_since_ms.is_some()).and_then(Manifest::flaw);
     let suspect = suspect.map(|flaw| format!("the newest base backup is suspect: {flaw}"));
-    node.store.set_problem(StoreTask::Damage, suspect.or(damage));
+    node.problems.set(StoreTask::Damage, suspect.or(damage));
     let Some(backup) = newest else { return Ok((None, None)) };
     let loss = auditor.check(store, &backup, &order.history, order.stored.unwrap_or(0)).await?;
     Ok((Some(backup), loss))

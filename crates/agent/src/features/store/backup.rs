@@ -128,7 +128,7 @@ async fn wait_sound_copy(node: &Core) -> Result<(), BackupError> {
 
 fn present_store(node: &Core) -> Result<Store, BackupError> {
     let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
-    Ok(node.store.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
+    Ok(node.store_of(&log.ok_or(BackupError::NoPrimary)?).map_err(BackupError::NoStore)?.store)
 }
 
 /// Like [`store_files`], but a failover or an outage of the store does not waste what is stored already.

@@ -9,7 +9,7 @@ use trine_clone::CloneFolder;
 use trine_engine_core::Finding;
 use trine_platform::{Blocking, error_chain, strip_os_error_codes};
 
-use crate::shared::Core;
+use crate::shared::{Core, ProblemSource};
 
 /// The time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,7 +27,7 @@ pub(crate) async fn run_clone_monitor(node: Arc<Core>, folder: CloneFolder) {
             Some(Err(error)) => Some(error_chain(error)),
         };
         let text = problem.map(|why| format!("the clone can't fetch its missing data: {why}"));
-        if node.store.clone_problem.send_replace(text.clone()) != text {
+        if node.problems.set(ProblemSource::Clone, text) {
             node.report_now.notify_one();
         }
         if progress.is_none() {
@@ -39,7 +39,7 @@ pub(crate) async fn run_clone_monitor(node: Arc<Core>, folder: CloneFolder) {
 
 /// A finding of `trine doctor` about a clone that does not get its data.
 pub(crate) fn clone_finding(node: &Core) -> Option<Finding> {
-    let problem = node.store.clone_problem.borrow().clone()?;
+    let problem = node.problems.get(ProblemSource::Clone)?;
     let what = "a clone does not get its data";
     let why = "A query that needs missing data waits while the parent's store is down. Other errors fail it.";
     let remedy = "repair the store or the disk. `trine clone status` shows how much is missing.";

@@ -73,9 +73,9 @@ pub(super) async fn keep_open(cx: &Context) {
             }
             Some(_) => RETRY_INTERVAL,
         };
-        cx.node.store.set_problem(StoreTask::Connection, error.map(|error| error_chain(&error)));
+        cx.node.problems.set(StoreTask::Connection, error.map(|error| error_chain(&error)));
         // The shipping goes on: a log with wrong times is better than no log.
-        cx.node.store.set_problem(StoreTask::Clock, opened.as_ref().and_then(|o| clock_problem(cx, o)));
+        cx.node.problems.set(StoreTask::Clock, opened.as_ref().and_then(|o| clock_problem(cx, o)));
         tokio::select! {
             () = sleep(pause) => {}
             () = wait_for_claim_problem(cx), if pause == CHECK_INTERVAL => {}
@@ -125,7 +125,7 @@ async fn check(cx: &Context, series: &str, opened: &mut Option<Opened>) -> Resul
     let keys = blocking(cx, OWN_FILES, move || load_store_keys(&path)).await?;
     let now = cx.node.clock.now();
     let interval =
-        if cx.node.store.has_problem(StoreTask::Clock) { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
+        if cx.node.problems.get(StoreTask::Clock).is_some() { CLOCK_TEST_INTERVAL } else { TEST_INTERVAL };
     if let Some(Opened { store, key_id, at, .. }) = opened {
         let is_there = match store.keep_descriptor().await {
             Err(StoreError::NoSeries(_)) => false,

@@ -41,8 +41,8 @@ pub(super) async fn coordinate(cx: &Context) {
             _ = wait_for_epoch(node, |now| now != epoch) => {}
         }
         node.store.shipping.send_replace(None);
-        node.store.set_problem(StoreTask::Coordinator, None);
-        node.store.set_problem(StoreTask::AccessRules, None);
+        node.problems.set(StoreTask::Coordinator, None);
+        node.problems.set(StoreTask::AccessRules, None);
     }
 }
 
@@ -237,7 +237,7 @@ async fn send_orders(cx: &Context, mut takeover: Takeover) {
         let differ = answers.values().flatten().any(|a| a.settings != own);
         change_order(&cx.node, |next| next.settings_differ = differ);
         let problem = log_problem(cx, &takeover, &answers).or_else(|| backup_problem(cx, &order, had_backup));
-        cx.node.store.set_problem(StoreTask::Coordinator, problem);
+        cx.node.problems.set(StoreTask::Coordinator, problem);
         if is_done {
             tokio::select! {
                 _ = ticks.tick() => {}

@@ -16,7 +16,7 @@ pub(super) async fn join_pieces(cx: &Context) {
     loop {
         let order = state.order.borrow().clone().filter(|order| order.shipper == *cx.node.me());
         if let Some(order) = order
-            && let Ok(open) = state.store_of(&order.log)
+            && let Ok(open) = cx.node.store_of(&order.log)
             && let Err(error) = open.store.join_small_pieces(&order.history, cx.node.clock.wall_ms()).await
         {
             tracing::warn!(

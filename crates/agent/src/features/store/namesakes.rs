@@ -119,7 +119,7 @@ pub(super) async fn watch(cx: &Context) {
                     "another cluster with this name writes to the same store, in {}/",
                     folders.join("/, ")
                 );
-                node.set_problem(AlarmKind::TwoWriters, (!folders.is_empty()).then_some(text));
+                node.problems.set(AlarmKind::TwoWriters, (!folders.is_empty()).then_some(text));
             }
             Err(error) => tracing::debug!(error = error_chain(&error), "can't look for other clusters"),
         }

@@ -66,8 +66,8 @@ pub(super) fn store_config(node: &Core) -> Result<StoreConfig, ApiError> {
 async fn content(node: &Core, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
     let config = &store_config(node)?;
     // An earlier reading says nothing about a store that is away now.
-    if let Some(problem) = node.store.problems.borrow().get(&StoreTask::Connection) {
-        return Err(ApiError::failed(problem.clone()));
+    if let Some(problem) = node.problems.get(StoreTask::Connection) {
+        return Err(ApiError::failed(problem));
     }
     let store = node.store.open.borrow().as_ref().map(|open| open.store.clone());
     let store = store.ok_or_else(|| ApiError::unknown("the store is not open yet"))?;

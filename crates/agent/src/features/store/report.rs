@@ -3,7 +3,7 @@
 use trine_engine_core::{Finding, Severity};
 use trine_platform::strip_os_error_codes;
 
-use crate::shared::{Core, OpenStore};
+use crate::shared::{Core, OpenStore, ProblemSource};
 
 /// Why a group of one can't renew its claim.
 pub(crate) fn claim_problem(node: &Core) -> Option<String> {
@@ -30,7 +30,7 @@ pub(crate) fn waiting_answers(node: &Core) -> Option<String> {
 /// A finding of `trine doctor` about this node's problems with the store.
 pub(crate) fn store_finding(node: &Core) -> Option<Finding> {
     let mut places: Vec<String> =
-        node.store.problems.borrow().values().map(|p| strip_os_error_codes(p)).collect();
+        node.problems.of(ProblemSource::is_store).iter().map(|p| strip_os_error_codes(&p.text)).collect();
     let why = if let Some(waiting) = waiting_answers(node) {
         places.push(waiting);
         "The store is the only other copy of the data. Further commits would exist only on this machine."

@@ -50,7 +50,7 @@ impl<'a> ResumeWait<'a> {
             }
             let (shipped_before, mut is_readable) = (shipped(), false);
             let log = node.store.order.borrow().as_ref().map(|order| order.log.clone());
-            if let Some(store) = log.and_then(|log| node.store.store_of(&log).ok()).map(|open| open.store) {
+            if let Some(store) = log.and_then(|log| node.store_of(&log).ok()).map(|open| open.store) {
                 match writer.resume(&store, node.clock.wall_ms()).await {
                     Ok(true) => return Some(store),
                     Ok(false) => {

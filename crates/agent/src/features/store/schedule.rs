@@ -99,8 +99,8 @@ pub(super) async fn make_backups(cx: &Context) {
         } else {
             let is_audit_old = order.is_some_and(|order| order.shipper == *cx.node.me());
             schedule = Schedule { is_audit_old, ..Schedule::default() };
-            state.set_problem(StoreTask::Backup, None);
-            state.set_problem(StoreTask::Expiry, None);
+            cx.node.problems.set(StoreTask::Backup, None);
+            cx.node.problems.set(StoreTask::Expiry, None);
         }
         state.is_backing_up.send_replace(false);
         tokio::select! {
@@ -157,12 +157,12 @@ impl Schedule {
                 (self.failures >= MAX_FAILURES).then(|| format!("the base backups fail: {error}"))
             }
         };
-        cx.node.store.set_problem(StoreTask::Backup, problem);
+        cx.node.problems.set(StoreTask::Backup, problem);
     }
 
     async fn make_if_due(&mut self, cx: &Context, order: &ShipOrder) -> Result<(), BackupError> {
-        let (state, clock) = (&cx.node.store, &cx.node.clock);
-        let (Ok(open), Some(stored)) = (state.store_of(&order.log), order.stored) else { return Ok(()) };
+        let clock = &cx.node.clock;
+        let (Ok(open), Some(stored)) = (cx.node.store_of(&order.log), order.stored) else { return Ok(()) };
         if std::mem::take(&mut self.is_audit_old) {
             audit::forget(&cx.node).await;
         }
@@ -214,7 +214,8 @@ async fn expire(cx: &Context) {
     {
         let problem = "old backups are not deleted, because the other site has not said how long they stay: \
             check store.keep_*, then run `trine set store.retention_days=DAYS`";
-        return state.set_problem(StoreTask::Expiry, Some(problem.to_owned()));
+        cx.node.problems.set(StoreTask::Expiry, Some(problem.to_owned()));
+        return;
     }
     let expired = async {
         let now_ms = cx.node.clock.wall_ms();
@@ -223,7 +224,7 @@ async fn expire(cx: &Context) {
     };
     let error = expired.await.err();
     let problem = error.map(|error| format!("old backups are not deleted: {}", error_chain(&error)));
-    state.set_problem(StoreTask::Expiry, problem);
+    cx.node.problems.set(StoreTask::Expiry, problem);
 }
 
 #[cfg(test)]

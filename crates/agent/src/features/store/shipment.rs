@@ -129,8 +129,9 @@ fn end_of(log: &LogRead, from: u64) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
+    use parking_lot::Mutex;
     use std::ops::Range;
-    use std::sync::{Arc, Mutex};
+    use std::sync::Arc;
 
     use async_trait::async_trait;
     use bytes::Bytes;
@@ -195,7 +196,7 @@ mod tests {
         let ship = async |store: &Store, from| {
             let read = |_| async { Ok(LogRead::Bytes(vec![1; 10])) }.boxed();
             let on_stored = |to| {
-                reported.lock().unwrap().push(to);
+                reported.lock().push(to);
                 progress.send_modify(|progress| progress.stored = Some(to));
             };
             let shipment = Shipment { store, order: &order, progress: &progress, on_part: &|| {} };
@@ -206,7 +207,7 @@ mod tests {
         assert_eq!(bucket.list("c/log", "").await.unwrap().len(), 4, "the last piece waits for all");
         assert_eq!(store.log_end(&history, 0).await.unwrap(), Some(10));
         assert_eq!(ship(&store, 10).await, Some(ShipOutcome::Done));
-        assert_eq!(*reported.lock().unwrap(), [10, 20, 30, 40, 50, 60]);
+        assert_eq!(*reported.lock(), [10, 20, 30, 40, 50, 60]);
         assert_eq!(store.log_end(&history, 0).await.unwrap(), Some(60));
     }
 }

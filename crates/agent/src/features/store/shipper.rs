@@ -79,7 +79,7 @@ pub(super) async fn ship(cx: &Context) {
     let mut announced = None;
     loop {
         let has_order = timeout(cx.config().interval + MAX_SILENCE, orders.changed()).await.is_ok();
-        state.set_problem(StoreTask::Shipper, silent_primary(&cx.node).filter(|_| !has_order));
+        cx.node.problems.set(StoreTask::Shipper, silent_primary(&cx.node).filter(|_| !has_order));
         if !has_order {
             continue;
         }
@@ -92,7 +92,7 @@ pub(super) async fn ship(cx: &Context) {
         let progress =
             ShipProgress { log: order.log.clone(), round: order.round, stored, parts: 0, outcome: None };
         let progress = watch::Sender::new(progress);
-        let outcome = match state.store_of(&order.log) {
+        let outcome = match cx.node.store_of(&order.log) {
             Ok(open) => carry_out(cx, &open.store, &order, &progress, &mut announced).await,
             Err(why) => Ok(ShipOutcome::Failed(why)),
         };

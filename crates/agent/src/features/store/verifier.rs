@@ -51,7 +51,7 @@ pub(super) async fn verify_backups(cx: &Context) {
     // The newest backup, if this node ships the log.
     let own_backup = |order: &Option<ShipOrder>| {
         let order = order.as_ref().filter(|order| order.shipper == *cx.node.me())?;
-        Some((order.last_backup_ms?, state.store_of(&order.log).ok()?.store))
+        Some((order.last_backup_ms?, cx.node.store_of(&order.log).ok()?.store))
     };
     let mut retry = RETRY_PAUSE;
     loop {
@@ -61,7 +61,7 @@ pub(super) async fn verify_backups(cx: &Context) {
         let Some((backup_ms, store)) = found else { continue };
         let pause = match verify_if_due(cx, &store).await {
             Ok(()) => {
-                state.set_problem(StoreTask::Verification, None);
+                cx.node.problems.set(StoreTask::Verification, None);
                 retry = RETRY_PAUSE;
                 cx.config().verify_every.map_or(MAX_PAUSE, |every| MAX_PAUSE.min(every / 4))
             }
@@ -69,7 +69,9 @@ pub(super) async fn verify_backups(cx: &Context) {
             Err(VerifyError::Store(_)) => RETRY_PAUSE,
             Err(error) => {
                 let why = shorten(&error_chain(&error), MAX_REASON_LENGTH);
-                state.set_problem(StoreTask::Verification, Some(format!("a test restore has failed: {why}")));
+                cx.node
+                    .problems
+                    .set(StoreTask::Verification, Some(format!("a test restore has failed: {why}")));
                 retry = (retry * RETRY_FACTOR).min(MAX_PAUSE);
                 retry
             }
@@ -79,7 +81,7 @@ pub(super) async fn verify_backups(cx: &Context) {
         let _ = timeout(pause, async { drop(orders.wait_for(has_changed).await) }).await;
         // The next shipper finds the same problem. A log without a base backup is a problem of its own.
         if own_backup(&orders.borrow()).is_none() {
-            state.set_problem(StoreTask::Verification, None);
+            cx.node.problems.set(StoreTask::Verification, None);
         }
     }
 }
@@ -107,9 +109,9 @@ async fn verify_if_due(cx: &Context, store: &Store) -> Result<(), VerifyError> {
     }
     // The primary finds a test restore that is overdue only if there has been one.
     let age = Duration::from_millis(node.clock.wall_ms().saturating_sub(store.descriptor().created_ms));
-    if last.is_none() && age > every * 2 && !node.store.has_problem(StoreTask::Verification) {
+    if last.is_none() && age > every * 2 && node.problems.get(StoreTask::Verification).is_none() {
         let problem = "no backup in this store has passed a test restore yet";
-        node.store.set_problem(StoreTask::Verification, Some(problem.to_owned()));
+        node.problems.set(StoreTask::Verification, Some(problem.to_owned()));
     }
     sleep(every / DELAY_DIVISOR).await;
     // A verification that has begun goes on if another node becomes the shipper.

@@ -131,7 +131,7 @@ pub(super) async fn accept_for(
         )));
     }
     let mut estimate = estimate_loss(
-        &node.failover.positions(),
+        &node.failover.positions.lock(),
         node.engine.offset_unit(),
         winner.clone(),
         position,

@@ -236,7 +236,8 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "node/address" => {
             node.failover
                 .paths
-                .announced()
+                .announced
+                .lock()
                 .insert(from.clone(), trine_platform::shorten(&parse::<String>(&body)?, 300));
             response_body(&())
         }

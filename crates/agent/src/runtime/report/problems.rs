@@ -10,7 +10,7 @@ use crate::failover;
 use crate::features::store::{claim_problem, waiting_answers};
 use crate::features::{availability, notifications, verify};
 use crate::runtime::node::Node;
-use crate::shared::{ReconcilerState, lag_seconds};
+use crate::shared::{ProblemSource, ReconcilerState, lag_seconds};
 
 /// From this age on, the data that readers see counts as old.
 const MAX_LAG: Duration = Duration::from_secs(60);
@@ -77,10 +77,10 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
         // Any other problem would be an effect of this one.
         return vec![Problem::new(AlarmKind::DiskMissing, missing.to_string())];
     }
-    let space = [&node.disks.low_space, &node.disks.held_log, &node.disks.full_temp]
-        .into_iter()
-        .filter_map(|text| text.borrow().clone());
-    let space = space.reduce(|low, held| format!("{low}; {held}"));
+    let space = [ProblemSource::HeldLog, ProblemSource::TempDisk].map(|source| node.problems.get(source));
+    let low = node.disks.low_space.borrow().clone();
+    let space =
+        low.into_iter().chain(space.into_iter().flatten()).reduce(|low, held| format!("{low}; {held}"));
     let applying =
         waits_for_replay(node, seen, reconciler).then(|| match stands_still(node, seen, reconciler) {
             true => {
@@ -94,13 +94,13 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     let alarm = if seen.role == Some(Role::Standby) { AlarmKind::ReplayStuck } else { AlarmKind::Database };
     let claim = claim_problem(node);
     let waiting = waiting_answers(node);
-    let clone = node.store.clone_problem.borrow().clone();
+    let clone = node.problems.get(ProblemSource::Clone);
     let admission = (node.serving.awaits_admission() && reconciler.leading.is_some())
         .then(|| "clients wait until the store has a base backup and the log of this epoch".to_owned());
     let replay = node.engine.replay_fault().and_then(|mut fault| fault.nodes.remove(node.me()));
     let replay = replay.map(|error| format!("it can't apply the primary's log: {error}"));
     let source = node.site.report.borrow().problem.clone();
-    let sites = node.site.problem.borrow().clone();
+    let sites = node.problems.get(ProblemSource::Site);
     let all = [
         // This causes many of the others.
         (AlarmKind::Disk, disk.as_ref()),
@@ -181,9 +181,11 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     all.extend(verify::problems(&node.verify, reconciler.leading.is_some()));
     all.extend(availability::problem(&node.availability));
     all.extend(node.operations.borrow().problems());
-    all.extend(node.store.problems.borrow().values().next().map(|text| Problem::new(AlarmKind::Store, text)));
-    all.extend(node.problems.borrow().iter().map(|(kind, text)| Problem::new(*kind, text)));
-    all.extend(node.rotation.known.problems.borrow().iter().cloned());
+    // The first cause in the store explains the others.
+    all.extend(node.problems.of(ProblemSource::is_store).into_iter().take(1));
+    all.extend(
+        node.problems.of(|source| matches!(source, ProblemSource::ClientTls | ProblemSource::Kind(_))),
+    );
     all.extend(node.settings.files.problems());
     all.extend(node.disks.waiting_nodes(node.clock.now()));
     all.extend(notifications::overdue_problem(&node.notifications));

@@ -104,7 +104,7 @@ fn store_cluster_view(node: &Node, views: &mut ViewHistory, mut cluster_view: Cl
     cluster_view.at = Some(now);
     let primary = node.state().primary().cloned();
     let positions = cluster_view.reports.iter().filter_map(|(name, a)| Some((name, a.report.position?)));
-    node.failover.positions().record(primary.as_ref(), positions, now);
+    node.failover.positions.lock().record(primary.as_ref(), positions, now);
     // While the store is down, the nodes keep the knowledge alive for those that restart.
     for other in cluster_view.site_reports() {
         node.update_site_report(|own| {

@@ -1,8 +1,8 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr};
-use std::sync::Mutex;
 
 use async_trait::async_trait;
+use parking_lot::Mutex;
 use trine_api::{ClientError, DrillState, ErrorCode, Request};
 use trine_drill::{DrillSession, DrillSessionError, DrillStatementError};
 use trine_protocol::ActorRole;
@@ -21,11 +21,11 @@ struct FakeDatabase(Arc<Mutex<Option<DrillTable>>>);
 impl FakeDatabase {
     /// Creates the table of another drill.
     fn set_label(&self, label: &str) {
-        *self.0.lock().unwrap() = Some((label.to_owned(), BTreeSet::new()));
+        *self.0.lock() = Some((label.to_owned(), BTreeSet::new()));
     }
 
     fn has_table(&self) -> bool {
-        self.0.lock().unwrap().is_some()
+        self.0.lock().is_some()
     }
 }
 
@@ -51,24 +51,24 @@ impl DrillSession for FakeDatabase {
     }
 
     async fn insert(&mut self, id: i64) -> Result<(), DrillStatementError> {
-        let mut table = self.0.lock().unwrap();
+        let mut table = self.0.lock();
         let (_, rows) = table.as_mut().ok_or(DrillStatementError::Failed("no table".to_owned()))?;
         rows.insert(id);
         Ok(())
     }
 
     async fn ids(&mut self, last: i64) -> Result<BTreeSet<i64>, DrillStatementError> {
-        let rows = self.0.lock().unwrap().as_ref().map(|(_, rows)| rows.clone()).unwrap_or_default();
+        let rows = self.0.lock().as_ref().map(|(_, rows)| rows.clone()).unwrap_or_default();
         assert_eq!(rows.last(), Some(&last), "the agent must not read the rows of others into its memory");
         Ok(rows)
     }
 
     async fn label(&mut self) -> Result<Option<String>, DrillStatementError> {
-        Ok(self.0.lock().unwrap().as_ref().map(|(label, _)| label.clone()))
+        Ok(self.0.lock().as_ref().map(|(label, _)| label.clone()))
     }
 
     async fn remove_table(&mut self) -> Result<(), DrillStatementError> {
-        *self.0.lock().unwrap() = None;
+        *self.0.lock() = None;
         Ok(())
     }
 }
@@ -97,12 +97,12 @@ impl FakeCluster {
 #[async_trait]
 impl DrillCluster for FakeCluster {
     async fn status(&self) -> Result<Status, ClientError> {
-        Ok(self.0.lock().unwrap().clone())
+        Ok(self.0.lock().clone())
     }
 
     async fn request(&self, request: &Request) -> Result<Accepted, ClientError> {
         let Request::EndDatabase { node: killed } = request else { panic!("{request:?}") };
-        let mut status = self.0.lock().unwrap();
+        let mut status = self.0.lock();
         let nodes = status.nodes.iter_mut().filter(|node| node.name == *killed);
         nodes.for_each(|node| node.database_pid = Some(99));
         Ok(Accepted::default())
@@ -140,7 +140,7 @@ async fn a_drill_shows_its_steps_and_leaves_a_report() {
     assert!(refused.code == ErrorCode::Unsafe && refused.message.contains("drop table"), "{refused}");
     assert!(t.node.drills.records.all().is_empty() && database.has_table());
 
-    *database.0.lock().unwrap() = None;
+    *database.0.lock() = None;
     assert!(start().await.unwrap().message.contains("n1-2"));
     let refused = start().await.unwrap_err();
     assert!(refused.code == ErrorCode::Unsafe && refused.message.contains("n1-2"), "{refused}");
