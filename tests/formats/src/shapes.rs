@@ -44,7 +44,7 @@ fn flags(options: &Options) -> String {
 }
 
 /// The name after `rename`, or after the `rename_all` of what contains it.
-fn wire_name(name: &Ident, options: &Options, rule: Option<&String>) -> String {
+pub(crate) fn wire_name(name: &Ident, options: &Options, rule: Option<&String>) -> String {
     let name = name.unraw().to_string();
     let words = name.char_indices().map(|(at, c)| [(at > 0 && c.is_uppercase()).then_some('_'), Some(c)]);
     let snake = words.flatten().flatten().collect::<String>().to_lowercase();

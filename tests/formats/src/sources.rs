@@ -11,7 +11,7 @@ use syn::visit::{self, Visit};
 use syn::{Attribute, DeriveInput, Expr, Item, Lit, Token};
 
 use crate::Lines;
-use crate::shapes::{Types, options};
+use crate::shapes::{Types, options, wire_name};
 
 #[derive(Default)]
 pub(crate) struct Sources {
@@ -126,6 +126,10 @@ impl Visit<'_> for Sources {
     }
 
     fn visit_item_enum(&mut self, item: &syn::ItemEnum) {
+        if let Some(rule) = options(&item.attrs, "display").get("rename_all") {
+            let words = item.variants.iter().map(|v| wire_name(&v.ident, &BTreeMap::new(), Some(rule)));
+            self.lines.extend(words.map(|word| format!("writes {word}")));
+        }
         self.types.add(DeriveInput::from(item.clone()), self.has_postcard);
     }
 
