@@ -44,6 +44,18 @@ pub(super) struct AnswerSummary {
     affected_rows: Option<u64>,
 }
 
+/// One ID for the collations of a common character set. A text column has the collation of
+/// `character_set_results`, and after a move that is the character set's default. Its values read the same.
+fn character_set(collation: u16) -> u16 {
+    match collation {
+        // utf8mb4, utf8mb3 and latin1
+        46 | 224..=247 | 255..=323 => 45,
+        83 | 192..=215 => 33,
+        5 | 15 | 31 | 47..=49 | 94 => 8,
+        other => other,
+    }
+}
+
 impl AnswerSummary {
     /// `place` is the place of the packet in the answer to a command with the code `command`.
     pub(super) fn add(
@@ -71,8 +83,11 @@ impl AnswerSummary {
             {
                 // A definition whose end is unknown equals no other.
                 let unseen = (packet.length > head.len() as u64).then(rand::random::<u64>);
+                let parts = head.split_last_chunk::<12>().map(|(names, &[low, high, rest @ ..])| {
+                    (names, character_set(u16::from_le_bytes([low, high])), rest)
+                });
                 let mut hasher = DefaultHasher::new();
-                (self.columns, head, unseen).hash(&mut hasher);
+                (self.columns, parts.ok_or(head), unseen).hash(&mut hasher);
                 self.columns = hasher.finish();
             }
             _ => {}

@@ -360,6 +360,16 @@ async fn logins_are_repeated_only_with_proof(moving: &Port, fixed: &Port, root: 
     moving.expect_end(session, Unmovable::Login, "another password").await;
 }
 
+async fn a_collation_is_no_change_of_columns(port: &Port) {
+    let mut session = port.client("app").await;
+    session.run("set names utf8mb4 collate utf8mb4_unicode_520_ci").await;
+    let statement = session.prepare("select concat(length(?))").await;
+    let before = session.execute(statement, 0, true, 1).await;
+    assert!(!before.starts_with("error"), "{before}");
+    port.expect_move(&mut session).await;
+    assert_eq!(session.execute(statement, 0, true, 1).await, before);
+}
+
 async fn mariadb_gives_no_wrong_answer(port: &Port) {
     let mut session = port.client("app").await;
     session.run("create sequence q; create table c select 1 as i; do nextval(q)").await;
@@ -387,6 +397,7 @@ fn sessions_move(server: &MariaDb) {
         the_last_statements_results_stay(&moving).await;
         a_killed_execution_leaves_its_types(&moving).await;
         a_session_keeps_its_defaults_and_its_stale_statements(&moving, &mut root).await;
+        a_collation_is_no_change_of_columns(&moving).await;
         if !root.is_mysql {
             mariadb_gives_no_wrong_answer(&moving).await;
         }
