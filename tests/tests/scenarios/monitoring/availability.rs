@@ -88,6 +88,24 @@ fn an_outage_is_counted_and_a_switchover_is_planned() {
     });
 }
 
+fn wait_probe(cluster: &Cluster, node: &str) -> Result<()> {
+    let address = SocketAddr::new(cluster.node(node).address.parse()?, HEALTH_PORT);
+    wait_until("a successful probe", SOON, || {
+        let metrics = cluster.client_namespace().enter(move || get(address, "/metrics"))?;
+        Ok(metrics.contains("trine_probe_database_seconds_count"))
+    })
+}
+
+/// MariaDB greets before TLS begins, and Redis expects TLS at once.
+#[test]
+fn the_probes_of_a_volume_are_answered() -> Result<()> {
+    let _lock = trine_tests::machine_lock::lock_machine()?;
+    ["mariadb", "redis"].into_iter().try_for_each(|preset| {
+        let cluster = Cluster::up(&format!("probes-{preset}"), &Options::local().volume(preset))?;
+        wait_probe(&cluster, &cluster.wait_healthy()?.standbys()[0])
+    })
+}
+
 on_both!(commits_that_wait_are_counted_by_encrypted_probes);
 
 /// The databases of both standbys hang. The primary still answers, but acknowledges no commit.
@@ -95,11 +113,7 @@ fn commits_that_wait_are_counted_by_encrypted_probes(database: TestDatabase) {
     scenario_on(database, "availability", Options::local().set("endpoint.tls='require'"), |s| {
         let cluster = &s.cluster;
         let standbys = cluster.wait_healthy()?.standbys();
-        let address = SocketAddr::new(cluster.node(&standbys[0]).address.parse()?, HEALTH_PORT);
-        wait_until("a successful probe", SOON, || {
-            let metrics = cluster.client_namespace().enter(move || get(address, "/metrics"))?;
-            Ok(metrics.contains("trine_probe_database_seconds_count"))
-        })?;
+        wait_probe(cluster, &standbys[0])?;
         let session = NodeSession::of(cluster, &cluster.primary()?)?;
         let databases: Vec<u32> =
             standbys.iter().map(|node| cluster.database(node)).collect::<Result<_>>()?;

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{sleep, timeout};
 use trine_availability::{ProbeOutcome, ProbeRecord};
-use trine_config::{ClientTls, MemberConfig};
+use trine_config::{ClientTls, MemberConfig, TlsScheme};
 use trine_endpoint::{Destination, Permit};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
@@ -209,7 +209,9 @@ impl Prober {
         }
         // Without encryption, an impostor could ask for the password of `app`.
         let tls: &dyn ProbeTls = &NodeTls { node: &self.node, server: &member.name };
-        let tls = (config.endpoint.tls != ClientTls::Off).then_some(tls);
+        // A volume's probe does not log in, and MySQL's greeting comes before TLS.
+        let reads_greeting = config.volume.is_some() && config.endpoint.scheme == Some(TlsScheme::MySql);
+        let tls = (config.endpoint.tls != ClientTls::Off && !reads_greeting).then_some(tls);
         Ok(self.probe.run(stream, tls, connected).await?)
     }
 
