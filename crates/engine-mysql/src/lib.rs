@@ -90,3 +90,4 @@ pub use config::{MysqlConfig, server_id};
 pub use dialect::Dialect;
 pub use engine::MysqlEngine;
 pub use lifecycle::apparmor::apparmor_advice;
+pub use lifecycle::events::in_event_charset;

@@ -122,11 +122,13 @@ impl Mysql {
     /// Gives the events of other servers the state that they had there, and makes them this server's.
     pub(crate) async fn enable_events(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         let asked = "select event_schema, event_name, definer, floor(unix_timestamp(last_altered)), status, \
-            coalesce(convert_tz(execute_at, time_zone, '+00:00') <= utc_timestamp(), execute_at is not null) \
+            coalesce(convert_tz(execute_at, time_zone, '+00:00') <= utc_timestamp(), \
+            execute_at is not null), character_set_client, collation_connection \
             from information_schema.events where originator <> @@server_id";
-        let events: Vec<(String, String, String, u64, String, bool)> = select(session, ACTION, asked).await?;
+        type Event = (String, String, String, u64, String, bool, String, String);
+        let events: Vec<Event> = select(session, ACTION, asked).await?;
         let records = records(session).await?;
-        for (schema, event, definer, altered, status, is_due) in events {
+        for (schema, event, definer, altered, status, is_due, client, collation) in events {
             let row = records.as_ref().and_then(|all| all.get(&(schema.clone(), event.clone())));
             let recorded = row.filter(|(at, _)| *at == altered).map(|(_, state)| state.as_str());
             let state = match (status.as_str(), recorded) {
@@ -143,7 +145,10 @@ impl Mysql {
                     "disable on slave"
                 }
             };
-            match session.run(ACTION, &alter(&schema, &event, &definer, state)).await {
+            let statement = in_event_charset(&alter(&schema, &event, &definer, state), &client, &collation);
+            let done = session.run(ACTION, &statement).await;
+            session.run(ACTION, "set names utf8mb4").await?;
+            match done {
                 Err(e @ EngineError::MySql { source: Error::Server(_), .. }) => {
                     tracing::warn!(schema, event, error = e.chain(), "a scheduled event can't be taken over");
                 }
@@ -165,6 +170,14 @@ fn alter(schema: &str, event: &str, definer: &str, state: &str) -> String {
         quoted(schema),
         quoted(event)
     )
+}
+
+/// `ALTER EVENT` gives the event the session's character set and collation, in which its body is then read.
+/// This sets those of the event first, unless that would garble a name in the `statement`.
+#[must_use]
+pub fn in_event_charset(statement: &str, client: &str, collation: &str) -> String {
+    let client = literal(if statement.is_ascii() || client.starts_with("utf8") { client } else { "utf8mb4" });
+    format!("set character_set_client = {client}, collation_connection = {}; {statement}", literal(collation))
 }
 
 #[cfg(test)]

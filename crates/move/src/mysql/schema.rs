@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use trine_engine_mysql::in_event_charset;
+
 use super::accounts::find;
 use super::{literal, of_users, quoted};
 use crate::definitions::{Definition, Step};
@@ -106,8 +108,8 @@ async fn creation(source: &mut Session, object: &Row) -> MoveResult<(String, Ste
 /// The scheduled events, all disabled, and the statements that enable those that run on the source.
 pub(super) async fn events(source: &mut Session) -> MoveResult<(Vec<Definition>, Vec<String>)> {
     let list = format!(
-        "select 'event', event_schema, event_name, definer, status = 'ENABLED' from \
-         information_schema.events where {}",
+        "select 'event', event_schema, event_name, definer, status = 'ENABLED', character_set_client, \
+         collation_connection from information_schema.events where {}",
         of_users("event_schema")
     );
     let (mut all, mut opening) = (Vec::new(), Vec::new());
@@ -123,8 +125,8 @@ pub(super) async fn events(source: &mut Session) -> MoveResult<(Vec<Definition>,
         let definer = row.text(3);
         let (user, host) = definer.rsplit_once('@').unwrap_or((&definer, ""));
         let host = if host.is_empty() { String::new() } else { format!("@{}", quoted(host)) };
-        opening
-            .extend(row.is_true(4).then(|| format!("alter definer = {}{host} {name} enable", quoted(user))));
+        let enable = format!("alter definer = {}{host} {name} enable", quoted(user));
+        opening.extend(row.is_true(4).then(|| in_event_charset(&enable, &row.text(5), &row.text(6))));
         let removal = name.replacen("event", "drop event if exists", 1);
         all.push(Definition {
             name,

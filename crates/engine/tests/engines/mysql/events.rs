@@ -33,6 +33,7 @@ async fn events_triggers_and_functions_work_on_the_primary(cluster: Cluster) {
         "create table app.t (i int primary key auto_increment, server int)",
         "create trigger app.doubles before insert on app.t for each row set new.server = @@server_id",
         "create function app.two() returns int return 2",
+        "set names latin1 collate latin1_german2_ci",
         "create event app.ticks on schedule every 1 second do insert into app.t values ()",
         "create event app.off on schedule every 1 second disable do insert into app.t values ()",
     ] {
@@ -60,6 +61,9 @@ async fn events_triggers_and_functions_work_on_the_primary(cluster: Cluster) {
     assert_eq!(root.value(off).await, "DISABLED");
     let definers = "select group_concat(distinct definer) from information_schema.events";
     assert_eq!(root.value(definers).await, "app@%");
+    let charsets = "select group_concat(distinct character_set_client, ' ', collation_connection) \
+        from information_schema.events";
+    assert_eq!(root.value(charsets).await, "latin1 latin1_german2_ci");
     // The former primary returns as a standby. Its events are unchanged and do not run.
     first.engine.start().await.unwrap();
     assert_eq!(first.root().await.value(scheduler).await, "OFF", "a standby runs events");
