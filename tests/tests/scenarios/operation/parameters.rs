@@ -23,7 +23,7 @@ fn run(cluster: &Cluster, arguments: &[&str]) -> Result<(bool, String)> {
 
 /// Runs a line such as `set work_mem=8MB`.
 fn edit(cluster: &Cluster, line: &str) -> Result<(bool, String)> {
-    let line = line.replace(' ', " engine.parameters.") + " --yes";
+    let line = line.replace(' ', " engine.parameters.") + " --yes --timeout 300";
     run(cluster, &line.split(' ').collect::<Vec<_>>())
 }
 

@@ -124,7 +124,9 @@ async fn a_log_below_its_data_is_damage_and_is_kept(cluster: Cluster) {
 
     // A file that is short at the end of an event has nothing to cut off.
     third.root().await.run("insert into app.t () values ()").await;
-    let is_log = |path: &PathBuf| path.to_str().unwrap().contains("/binlog.0");
+    // From MariaDB 11.4 on, each file has a GTID index beside it.
+    let is_log =
+        |path: &PathBuf| path.to_str().is_some_and(|p| p.contains("/binlog.0") && !p.ends_with(".idx"));
     let file = fs::read_dir(third.data()).unwrap().map(|e| e.unwrap().path()).filter(is_log).max().unwrap();
     let short = fs::read(&file).unwrap();
     insert(&third, "last").await;

@@ -208,6 +208,18 @@ impl Node {
         self.sql_as("trine", &self.config.superuser_password, text).await
     }
 
+    /// Runs a statement until its commit waits for a standby, and checks that it goes on waiting.
+    pub(crate) async fn assert_commit_waits(&self, text: &str) {
+        let asked =
+            format!("select 1 from pg_stat_activity where wait_event = 'SyncRep' and query = '{text}'");
+        let mut commit = Box::pin(self.sql(text));
+        tokio::select! {
+            done = &mut commit => panic!("{text}: {done:?}"),
+            () = wait_until("the commit waits", || async { self.sql(&asked).await.unwrap() == "1" }) => {}
+        }
+        assert!(hangs(commit).await, "{text}");
+    }
+
     pub(crate) async fn sql_as(
         &self,
         user: &str,

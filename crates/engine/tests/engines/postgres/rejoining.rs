@@ -4,7 +4,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use super::common::{
-    Cluster, Node, any, hangs, list, members, processes_titled, progress, signal, timed, wait_until,
+    Cluster, Node, any, list, members, processes_titled, progress, signal, timed, wait_until,
 };
 use rustix::process::Signal;
 use trine_engine_core::engine::*;
@@ -115,7 +115,7 @@ async fn two_promotions_from_the_same_place_can_be_told_apart() {
     // in its log.
     signal(processes_titled(&n2, "checkpointer")[0], Signal::STOP);
     n2.engine.promote(Epoch(3), &members(), two).await.unwrap();
-    assert!(hangs(n2.sql("insert into t select 100 from generate_series(1, 100)")).await);
+    n2.assert_commit_waits("insert into t select 100 from generate_series(1, 100)").await;
     assert!(!n2.inspect().await.rewind_ready);
     n2.engine.kill();
     n2.wait_until_stopped().await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::common::{Cluster, any, hangs, list, processes_titled, signal, timed, wait_until};
+use super::common::{Cluster, any, list, processes_titled, signal, timed, wait_until};
 use crate::logs::assert_warned;
 use rustix::process::Signal;
 use trine_engine_core::SyncSetting;
@@ -21,10 +21,10 @@ async fn what_is_cut_stays_cut() {
     let position = timed("seal a streaming standby", n2.engine.seal()).await.unwrap().position();
     assert!(position.offset >= acknowledged);
     assert_eq!(position.epoch, Epoch(2));
-    assert!(hangs(n1.sql("insert into t values (1)")).await);
+    n1.assert_commit_waits("insert into t values (1)").await;
     // The standby does not reconnect, even if the database reloads its settings.
     n2.sql("select pg_reload_conf()").await.unwrap();
-    assert!(hangs(n1.sql("insert into t values (2)")).await);
+    n1.assert_commit_waits("insert into t values (2)").await;
     assert_eq!(n1.sql("select count(*) from pg_stat_replication").await.unwrap(), "0");
     assert_eq!(n2.engine.seal().await.unwrap().position(), position);
     assert_eq!(list(&n2.dir.join("run/db")).iter().filter(|n| n.starts_with("link-")).count(), 0);
@@ -59,11 +59,11 @@ async fn a_frozen_receiver_and_a_frozen_replay_are_cut_too() {
     wait_until("it is cut", || async { processes_titled(&n2, "walreceiver").is_empty() }).await;
     // The startup process, which replays the log, has not read the new settings. This must make no
     // difference.
-    assert!(hangs(n1.sql("insert into t values (2)")).await);
+    n1.assert_commit_waits("insert into t values (2)").await;
     assert!(!sealing.is_finished());
     signal(startup, Signal::CONT);
     assert!(sealing.await.unwrap().unwrap().position().offset >= acknowledged);
-    assert!(hangs(n1.sql("insert into t values (3)")).await);
+    n1.assert_commit_waits("insert into t values (3)").await;
     assert_eq!(n2.sql("select count(*) from t").await.unwrap(), "1");
 }
 

@@ -108,7 +108,7 @@ async fn a_rule_counts_only_when_every_process_has_it() {
     assert!(hangs(n1.engine.set_sync(&any(1, &[&n3]))).await);
     signal(sender, Signal::CONT);
     timed("set_sync any -> any", n1.engine.set_sync(&any(1, &[&n3]))).await.unwrap();
-    assert!(hangs(n1.sql("create table t (i int)")).await);
+    n1.assert_commit_waits("create table t (i int)").await;
 
     // The checkpointer process, which turns on the waiting for standbys, is frozen.
     n1.engine.set_sync(&SyncSetting::Alone).await.unwrap();
@@ -120,7 +120,7 @@ async fn a_rule_counts_only_when_every_process_has_it() {
     }
     signal(checkpointer, Signal::CONT);
     n1.engine.set_sync(&any(1, &[&n3])).await.unwrap();
-    assert!(hangs(n1.sql("create table u (i int)")).await);
+    n1.assert_commit_waits("create table u (i int)").await;
 
     // `ALTER SYSTEM` does not change the sync rule.
     n1.sql("alter system set synchronous_standby_names = ''").await.unwrap();

@@ -1,6 +1,6 @@
 //! A program that receives the log under a standby's name does not count as the standby.
 
-use super::common::{Background, Cluster, Node, any, bin_dir, hangs, wait_until};
+use super::common::{Background, Cluster, Node, any, bin_dir, wait_until};
 use trine_engine_core::SyncSetting;
 use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
@@ -66,10 +66,10 @@ async fn only_a_standby_acknowledges() {
         n1.sql(streams).await.unwrap() == "3"
     })
     .await;
-    assert!(hangs(n1.sql("insert into t values (2)")).await);
+    n1.assert_commit_waits("insert into t values (2)").await;
     assert!(n1.inspect().await.standbys.is_empty());
     assert_eq!(n1.inspect().await.alarm, None, "they do no harm");
-    assert!(hangs(n1.sql("insert into t values (3)")).await);
+    n1.assert_commit_waits("insert into t values (3)").await;
 
     // A new agent takes over the running database and keeps the standbys' names, so the waiting commits
     // succeed.
@@ -77,7 +77,7 @@ async fn only_a_standby_acknowledges() {
     let again = n1.reopen().await;
     again.engine.set_sync(&any(1, &[&n2])).await.unwrap();
     again.engine.barrier(Epoch(2)).await.unwrap();
-    assert_eq!(n1.sql("select count(*) from t").await.unwrap(), "3");
+    wait_until("all three rows", || async { n1.sql("select count(*) from t").await.unwrap() == "3" }).await;
     assert!(again.inspect().await.standbys.contains_key(&n2.name));
 }
 
@@ -114,5 +114,5 @@ async fn nobody_can_have_the_name_in_the_rule_without_standbys() {
     let priority = "select sync_priority from pg_stat_replication where state = 'streaming'";
     wait_until("the tool streams", || async { !n1.sql(priority).await.unwrap().is_empty() }).await;
     assert_eq!(n1.sql(priority).await.unwrap(), "0");
-    assert!(hangs(n1.sql("create table t (i int)")).await);
+    n1.assert_commit_waits("create table t (i int)").await;
 }
