@@ -1,7 +1,6 @@
 //! What the agent provides to an endpoint: connections to databases, and the permission to serve from the
 //! local one.
 
-use std::fmt;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -166,11 +165,13 @@ impl<F: Fn() -> bool + Send + Sync + 'static> Permit for F {
 }
 
 /// A connection to a database.
+#[derive(derive_more::Debug)]
 pub struct Backend {
     /// The connection.
     pub conn: Conn,
     /// The permit, checked before every write to the client. A writer's sessions with the local database must
     /// have one. For a remote database, the node of that database checks the permit.
+    #[debug("{}", permit.is_some())]
     pub permit: Option<Arc<dyn Permit>>,
 }
 
@@ -185,11 +186,5 @@ impl Backend {
     #[must_use]
     pub fn with_permit(conn: impl Into<Conn>, permit: Arc<dyn Permit>) -> Self {
         Self { conn: conn.into(), permit: Some(permit) }
-    }
-}
-
-impl fmt::Debug for Backend {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Backend").field("conn", &self.conn).field("permit", &self.permit.is_some()).finish()
     }
 }
