@@ -392,6 +392,8 @@ fn sessions_move(server: &MariaDb) {
         let (moving, fixed) = (Port::open(server, true).await, Port::open(server, false).await);
         let mut root = fixed.client("root").await;
         root.run(SCHEMA).await;
+        // MySQL 8.0 refuses the first use of a locale whose messages it can't find.
+        fixed.client("root").await.query("set lc_time_names = 'de_DE'").await;
         logins_are_repeated_only_with_proof(&moving, &fixed, &mut root).await;
         what_can_not_move_ends_the_session(&moving, root.is_mysql).await;
         the_last_statements_results_stay(&moving).await;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::common::{Cluster, any, list, processes_titled, signal, timed, wait_until};
+use super::common::{Cluster, Node, any, list, processes_titled, signal, timed, wait_until};
 use crate::logs::assert_warned;
 use rustix::process::Signal;
 use trine_engine_core::SyncSetting;
@@ -101,7 +101,10 @@ async fn a_position_after_a_restart_is_the_end_of_the_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn readers_that_the_replay_already_waits_for_are_ended() {
     let cluster = Cluster::new();
-    let (n1, n2) = (cluster.primary("n1").await, cluster.node("n2"));
+    // Otherwise the vacuum keeps the reader's rows, if the feedback arrives in time.
+    let mut config = cluster.config("n2");
+    config.parameters.insert("hot_standby_feedback".into(), "off".into());
+    let (n1, n2) = (cluster.primary("n1").await, Node::open(config));
     n1.sql("create table t as select generate_series(1, 1000) i").await.unwrap();
     n2.clone_of(&n1).await;
     let waits = |kind: &'static str| {
