@@ -41,7 +41,9 @@ fn a_mariadb_names_what_stays_behind_and_who_writes_through_a_role() -> Result<(
         root.rows("revoke team from shop; create procedure app.adds() insert into app.t values (1)")?;
         says(cluster, &["promote", "--wait", "0s"], 3, "in routines of a superuser, such as app.adds")?;
         drop(session);
-        says(cluster, &["promote", "--wait", "0s"], 3, "set the global tx_read_only there")
+        let is_old = root.rows("show variables like 'transaction_read_only'")?.is_empty();
+        let setting = if is_old { "tx_read_only" } else { "transaction_read_only" };
+        says(cluster, &["promote", "--wait", "0s"], 3, &format!("set the global {setting} there"))
     })
 }
 
