@@ -160,7 +160,9 @@ impl WaitingClient<'_> {
             Some(stream) => shared.dialer.adopt(target, route.epoch, stream),
             None => shared.dialer.dial_for(target, route.epoch, self.origin, listens),
         };
-        let connecting = timeout(shared.limits().dial_timeout, dial);
+        // Otherwise a starved node would spend its time on handshakes that were given up already.
+        let limit = shared.clock.patient(shared.limits().dial_timeout);
+        let connecting = timeout(limit, dial);
         let dialled = tokio::select! {
             biased;
             () = shared.stop.wait() => return Err(HoldError::Stopped),
@@ -189,7 +191,7 @@ impl WaitingClient<'_> {
             Ok(Err(e)) => DialOutcome::Failed(e),
             Err(_) => DialOutcome::Failed(io::Error::new(
                 io::ErrorKind::TimedOut,
-                format!("no answer within {} ms", shared.limits().dial_timeout.as_millis()),
+                format!("no answer within {} ms", limit.as_millis()),
             )),
         })
     }

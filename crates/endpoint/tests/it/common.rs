@@ -19,7 +19,7 @@ use trine_endpoint::{
     Backend, CounterValues, Dialer, Endpoint, EndpointKind, EndpointLimits, Permit, Route, Target,
     WireProtocol,
 };
-use trine_platform::{BootClock, RelayThreads};
+use trine_platform::{BootClock, Clock, RelayThreads};
 
 /// The time limit for each step. No step takes this long, even on a busy machine.
 const LONG: Duration = Duration::from_secs(20);
@@ -68,13 +68,20 @@ pub(crate) struct Setup {
     pub(crate) wire: WireProtocol,
     pub(crate) limits: EndpointLimits,
     pub(crate) tls: Option<Arc<rustls::ServerConfig>>,
+    pub(crate) clock: Arc<dyn Clock>,
 }
 
 impl Default for Setup {
     fn default() -> Self {
         let limits =
             EndpointLimits { termination_timeout: Duration::from_millis(200), ..EndpointLimits::default() };
-        Self { kind: EndpointKind::Writer, wire: WireProtocol::Postgres, limits, tls: None }
+        Self {
+            kind: EndpointKind::Writer,
+            wire: WireProtocol::Postgres,
+            limits,
+            tls: None,
+            clock: Arc::new(BootClock),
+        }
     }
 }
 
@@ -83,7 +90,7 @@ impl Setup {
         let dialer = Arc::new(TestDialer::default());
         dialer.permit.store(true, SeqCst);
         let (routes, rx) = watch::channel(route);
-        let clock = Arc::new(BootClock);
+        let clock = self.clock;
         let endpoint = Endpoint::new(self.kind, self.wire, self.limits, dialer.clone(), rx, clock, self.tls);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         // As on Ethernet. With the huge segments of the loopback, a nearly closed window works differently.

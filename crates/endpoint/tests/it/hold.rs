@@ -32,6 +32,31 @@ async fn a_connection_is_held_and_then_served() {
 }
 
 #[tokio::test]
+async fn a_dial_may_take_longer_under_load() {
+    #[derive(Debug)]
+    struct Strained;
+    impl trine_platform::Clock for Strained {
+        fn now(&self) -> trine_protocol::Moment {
+            trine_platform::BootClock.now()
+        }
+        fn wall(&self) -> Duration {
+            trine_platform::BootClock.wall()
+        }
+        fn patient(&self, usual: Duration) -> Duration {
+            usual * 16
+        }
+    }
+    let limit = Duration::from_millis(1);
+    let limits = EndpointLimits { hold_timeout: limit, dial_timeout: limit, ..Setup::default().limits };
+    let env = Setup { limits, clock: std::sync::Arc::new(Strained), ..Setup::default() }
+        .run(Route::local(Epoch(4)))
+        .await;
+    env.dialer.is_slow.send_replace(true);
+    let text = env.client().await.expect_fatal("57P03").await;
+    assert!(text.contains("no answer within 16 ms"), "{text}");
+}
+
+#[tokio::test]
 async fn the_hold_limit_ends_in_a_clear_error() {
     let limits = EndpointLimits { hold_timeout: Duration::from_millis(50), ..Setup::default().limits };
     let env = Setup { limits, ..Setup::default() }
