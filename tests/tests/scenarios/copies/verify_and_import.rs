@@ -65,7 +65,7 @@ fn is_equal(s: &Scenario) -> Result<()> {
 /// them. New copies of the standbys save them.
 fn what_was_written_past_the_log_is_named_and_can_be_saved(database: TestDatabase) {
     scenario_on(database, "past-the-log", Options::local(), |s| {
-        let writer = s.writer()?;
+        let writer = s.light_writer()?;
         writer.wait_acked(50)?;
         let status = s.cluster.wait_healthy()?;
         let primary = status.primary.clone().unwrap();
