@@ -51,9 +51,7 @@ fn fsync_ms() -> Option<f64> {
 
 /// Converts nanoseconds to seconds.
 pub(crate) fn seconds(ns: u64) -> f64 {
-    #[allow(clippy::cast_precision_loss, reason = "53 bits of nanoseconds are 104 days")]
-    let s = ns as f64 / 1e9;
-    s
+    std::time::Duration::from_nanos(ns).as_secs_f64()
 }
 
 impl Machine {

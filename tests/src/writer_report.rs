@@ -89,9 +89,7 @@ pub struct Summary {
 }
 
 fn seconds(ns: u64) -> f64 {
-    #[allow(clippy::cast_precision_loss, reason = "53 bits of nanoseconds are 104 days")]
-    let s = ns as f64 / 1e9;
-    (s * 1e6).round() / 1e6
+    (std::time::Duration::from_nanos(ns).as_secs_f64() * 1e6).round() / 1e6
 }
 
 impl WriterReport {

@@ -186,7 +186,6 @@ impl Campaign {
     }
 }
 
-#[allow(clippy::cast_precision_loss, reason = "a rate for people")]
 fn rate(runs: u64, took: Duration) -> f64 {
     runs as f64 / took.as_secs_f64().max(0.001)
 }

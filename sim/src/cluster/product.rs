@@ -1,22 +1,25 @@
 //! The database products whose behaviour can be simulated.
 
-use std::fmt;
-
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 use trine_config::EngineKind;
 
 /// A database product.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum, derive_more::Display,
+)]
 pub enum Product {
     /// PostgreSQL, by its own synchronous replication.
     #[default]
+    #[display("PostgreSQL")]
     Postgres,
     /// MariaDB, by lossless semi-synchronous replication.
     #[value(name = "mariadb")]
+    #[display("MariaDB")]
     MariaDb,
     /// MySQL, by the same.
     #[value(name = "mysql")]
+    #[display("MySQL")]
     MySql,
 }
 
@@ -34,15 +37,5 @@ impl Product {
             Self::MariaDb => EngineKind::MariaDb,
             Self::MySql => EngineKind::MySql,
         }
-    }
-}
-
-impl fmt::Display for Product {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Postgres => "PostgreSQL",
-            Self::MariaDb => "MariaDB",
-            Self::MySql => "MySQL",
-        })
     }
 }

@@ -29,7 +29,6 @@ fn escape(text: &str) -> String {
 #[must_use]
 pub fn svg(record: &TortureRecord) -> String {
     let rows = rows(record);
-    #[allow(clippy::cast_precision_loss, reason = "a number of rows")]
     let bottom = TOP + rows.len() as f64 * LINE;
     let (width, height) = (LEFT + PLOT + 60.0, bottom + 52.0);
     let mut svg = format!(

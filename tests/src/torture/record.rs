@@ -145,16 +145,13 @@ pub struct TortureRecord {
 /// Converts nanoseconds to seconds, with a precision of a millisecond.
 #[must_use]
 pub fn seconds(ns: u64) -> f64 {
-    #[allow(clippy::cast_precision_loss, reason = "53 bits of milliseconds are enough")]
     let ms = (ns / 1_000_000) as f64;
     ms / 1e3
 }
 
 /// Returns `part` as a share of `all`.
 fn share(part: usize, all: usize) -> f64 {
-    #[allow(clippy::cast_precision_loss, reason = "a share")]
-    let share = part as f64 / all.max(1) as f64;
-    share
+    part as f64 / all.max(1) as f64
 }
 
 impl TortureRecord {

@@ -15,7 +15,6 @@ use crate::installed::InstalledPrograms;
 
 /// The programs and the volumes of a real or simulated machine. An error is a text for people.
 #[async_trait]
-#[allow(clippy::missing_errors_doc, reason = "the trait's text says it")]
 pub trait Host: Debug + Send + Sync {
     /// The version of the agent that runs.
     async fn running_version(&self) -> Result<String, String>;

@@ -62,7 +62,6 @@ impl Strain {
     }
 
     /// Records by which factor waits for a processor have stretched the node's work.
-    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     pub(crate) fn record_work(&self, now: Moment, work: NodeWork, stretch: f64) {
         if work.cores * stretch >= IDLE_CORES || work.disk_bytes >= IDLE_DISK_BYTES {
             self.measured.lock().worked = now;

@@ -185,7 +185,6 @@ async fn change(
     }
 }
 
-#[allow(clippy::unnecessary_wraps, reason = "each command ends with it")]
 fn show(args: &SiteArgs, effect: &str, was_done: bool, done: &str) -> CliResult {
     if args.target.json {
         print::json(&serde_json::json!({ "effect": effect, "done": !args.dry_run }));
