@@ -229,11 +229,13 @@ async fn load(primary: &Node) -> JoinSet<()> {
         clients.spawn(async move {
             for number in first * 100.. {
                 for statement in statements.split(" | ") {
+                    let began = tokio::time::Instant::now();
                     // Clients deadlock, and a crash leaves objects that they try to create again.
                     let done = client.batch_execute(&statement.replace('#', &number.to_string())).await;
                     let code = done.as_ref().err().and_then(|e| e.code()).map_or("", |code| code.code());
                     assert!(["", "40P01", "25P02", "3B001", "42P04", "42P07"].contains(&code), "{done:?}");
-                    tokio::time::sleep(Duration::from_millis(5)).await;
+                    // On a slow machine, too, the standbys must keep up.
+                    tokio::time::sleep(Duration::from_millis(5) + 3 * began.elapsed()).await;
                 }
             }
         });
