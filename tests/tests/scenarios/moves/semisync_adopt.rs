@@ -67,7 +67,8 @@ impl Old {
             .arg(format!("--socket={}", self.socket().display()));
         c.arg(self.tmpdir()).arg(format!("--log-error={}", self.data.with_extension("log").display()));
         if self.database == TestDatabase::Mysql {
-            c.args([
+            // A round sets this for its MariaDB, and MySQL would look for its plugins there.
+            c.env_remove("MY_BASEDIR_VERSION").args([
                 "--mysqlx=OFF",
                 "--secure-file-priv=NULL",
                 "--gtid-mode=ON",
