@@ -254,7 +254,8 @@ fn ends_sessions(cluster: &Cluster, command: &[&str]) -> Result<()> {
 
 #[test]
 fn postgres_sessions_move_or_end_with_a_reason() {
-    scenario("moves", &Options::network(), |s| {
+    // Without strain, a listener has one second for its login at the new primary. Neighbours can use that up.
+    scenario("moves", &Options { strain: Some("4"), ..Options::network() }, |s| {
         let cluster = &s.cluster;
         create_tables(cluster)?;
         listeners_miss_nothing(cluster, || {
