@@ -62,7 +62,7 @@ pub(crate) async fn join(primary: &Node, standbys: &[&Node]) {
 
 pub(crate) async fn compare(primary: &PostgresEngine, given: Verification) -> Verification {
     let seen = watch::Sender::new(given);
-    primary.verify(Some(16 << 20), &seen).await.unwrap_or_else(|e| panic!("{}", e.chain()));
+    primary.verify(None, &seen).await.unwrap_or_else(|e| panic!("{}", e.chain()));
     seen.borrow().clone()
 }
 
