@@ -44,7 +44,8 @@ step "the primary is at its CPU limit" 0 overload
 
 reinstall() {
     helm get values db -o yaml >"$work/values"
-    helm uninstall db --wait --cascade foreground
+    # The default watcher of Helm 4.2 may give up at once, while the pods still terminate.
+    helm uninstall db --wait=legacy --cascade foreground
     helm install db $chart -f "$work/values" --wait
 }
 step "the release is uninstalled and installed" '[0-9]' reinstall

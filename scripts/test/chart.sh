@@ -26,7 +26,8 @@ refused() {
 }
 
 remove() {
-    helm uninstall "$1" --wait --cascade foreground --ignore-not-found
+    # The default watcher of Helm 4.2 may give up at once, while the pods still terminate.
+    helm uninstall "$1" --wait=legacy --cascade foreground --ignore-not-found
     kubectl delete pvc,job -l "app.kubernetes.io/instance=$1"
 }
 
