@@ -50,7 +50,7 @@ pub(crate) fn with_two_sites_of(
             second.follow(plain, &[&store.url, "--key-file", &store.key_file().to_string_lossy()])?;
             second.wait_site("is_well", true)?;
             let (ours, theirs) = (first.writers()?, second.writers()?);
-            ensure!(ours.split('?').next() == theirs.split('?').next(), "the passwords differ");
+            ensure!(ours.split('@').next() == theirs.split('@').next(), "the passwords differ");
             let refusal = second.trine(&["promote", "--wait", "0s"])?;
             ensure!(refusal.status.code() == Some(3), "{refusal:?}");
             body(first, second, writer, &store)
