@@ -101,6 +101,8 @@ pub(super) mod own {
     pub(crate) const START: &str = "trine.start";
     /// An LSN that InnoDB's redo log has reached on disk.
     pub(crate) const FLUSHED_LSN: &str = "trine.lsn";
+    /// After a crash of MariaDB: the first binlog file whose XA transactions are not checked yet.
+    pub(crate) const XA_FROM: &str = "trine.xa";
     /// Exists if the data and the binary log do not agree, and says how.
     pub(crate) const DAMAGED: &str = "trine.damaged";
     /// Relay logs that an earlier run of the database had not applied. They stay with the logs.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 use std::{fs, io};
 
@@ -16,7 +17,9 @@ use super::MysqlBackups;
 use super::log_file::LogFormat;
 use super::log_reader::file_after;
 use crate::replication::binlogs_in;
+use crate::session::MysqlSession;
 use crate::settings::{DEFAULTS, value_of};
+use crate::state::Mysql;
 
 const SETTING: &str = "binlog_expire_logs_seconds";
 
@@ -37,6 +40,17 @@ impl MysqlBackups {
         session.run("keep its binlog for the store", &format!("set global {SETTING} = {seconds}")).await?;
         self.return_session(process, session);
         Ok(())
+    }
+}
+
+impl Mysql {
+    /// Ends what a start has done for `replication/xa_recovery.rs`. With a store, its shipper does so.
+    pub(crate) async fn resume_expiry(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
+        if self.has_store.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let seconds = configured_expiry(&self.parameters()).as_secs();
+        session.run("let its binlog expire", &format!("set global {SETTING} = {seconds}")).await
     }
 }
 

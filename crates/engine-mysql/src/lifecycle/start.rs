@@ -298,8 +298,8 @@ impl Mysql {
         args.extend(self.make_socket_certificate()?);
         args.extend(self.disk_arguments());
         args.extend(more);
-        if self.has_store.load(Ordering::Relaxed) {
-            // A start would remove old log that the store may lack. `backup/expiry.rs` sets the expiry again.
+        if self.has_store.load(Ordering::Relaxed) || self.own_file(own::XA_FROM).exists() {
+            // A start would remove old files that are still needed. `backup/expiry.rs` sets the expiry again.
             args.push("--binlog-expire-logs-seconds=0".into());
         }
         Ok(LaunchSpec {

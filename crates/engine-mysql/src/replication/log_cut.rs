@@ -85,7 +85,7 @@ impl Mysql {
 }
 
 /// Whether the database has closed this file of its binary log, and so has flushed it.
-fn is_closed(file: &Path) -> bool {
+pub(super) fn is_closed(file: &Path) -> bool {
     let format = EventFile::open(file, Checked::All).and_then(|mut file| file.format_event());
     format.is_ok_and(|event| event.is_some_and(|event| event.get(FLAGS).is_some_and(|flags| flags & 1 == 0)))
 }

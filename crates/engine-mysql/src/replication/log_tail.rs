@@ -171,7 +171,7 @@ pub(crate) fn binlogs_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Returns the files that may have uncommitted transactions: from the file that the last one names, to the
 /// last one.
-fn uncommitted_files(data: &Path) -> io::Result<Vec<PathBuf>> {
+pub(super) fn uncommitted_files(data: &Path) -> io::Result<Vec<PathBuf>> {
     let files = binlogs_in(data)?;
     let Some(last) = files.last() else { return Ok(files) };
     let first = binlog::checkpoint(last)?;

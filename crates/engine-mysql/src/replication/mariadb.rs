@@ -64,6 +64,7 @@ impl Mysql {
     /// Before a start: sets the relay log aside, and the end of the binary log if the database was a primary.
     /// Also makes the database follow nobody when it starts. Returns arguments for the start.
     pub(crate) fn mariadb_prepare_start(&self) -> Result<Vec<String>, EngineError> {
+        self.begin_xa_recovery()?;
         let cut_off = self.save_tail()?;
         self.save_relay_log()?;
         for name in ["master.info", "relay-log.info", "multi-master.info"] {
@@ -102,6 +103,7 @@ impl Mysql {
     pub(crate) async fn mariadb_apply_relay_log(&self) -> Result<(), EngineError> {
         self.close_fetched_channel().await?;
         self.prepare_memory_tables().await?;
+        self.recover_xa().await?;
         let path = self.own_file(own::COPIED_TO);
         if let Some(text) =
             if_found(safe_fs::read_to_string(&path)).map_err(EngineError::io("read", &path))?

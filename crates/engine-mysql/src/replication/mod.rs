@@ -8,7 +8,8 @@
 //! | `relay_end.rs` | MySQL: the end of the relay log, which the database would cut off when it starts |
 //! | `log_cut.rs` | cuts the unfinished end off a log, and keeps it |
 //! | `log_tail.rs` | MariaDB: the end of a lost primary's log, which perhaps nobody has acknowledged |
-//! | `saved_channel.rs` | the channels that apply these two, and the log from the store |
+//! | `xa_recovery.rs` | MariaDB: XA statements that the binlog has, and that a crash has kept from InnoDB |
+//! | `saved_channel.rs` | the channels that apply what is missing, and the log from the store |
 
 mod log_cut;
 mod log_tail;
@@ -17,6 +18,7 @@ mod mysql;
 mod relay_end;
 mod relay_log;
 mod saved_channel;
+mod xa_recovery;
 
 use std::net::SocketAddr;
 use std::ops::Range;

@@ -13,6 +13,7 @@ use trine_engine_core::common::files::{remove_tree, sync_dir};
 use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::blocking;
 
+use super::saved_channel::write_log;
 use crate::dialect::mariadb::{binlog, log_ends};
 use crate::log_end::LogEnd;
 use crate::paths::own;
@@ -92,9 +93,14 @@ impl Mysql {
                 |log: String| EngineError::StartFailed { why: format!("{what} can't be applied"), log };
             // `mariadb-binlog` with a client is no substitute for the applier. It makes two transactions of
             // `create table … select`, and is bound by the limits for clients, such as `max_allowed_packet`.
-            self.apply_on_channel(files, applied.number, last.number).await.map_err(|e| failed(e.chain()))?;
-            let (applied, written) = log_ends(&mut session).await?;
-            let reached = applied.furthest(written).number;
+            let (files, to) = (files.to_vec(), last.number);
+            let fault = self.apply_on_channel(move |log| write_log(&files, applied.number, to, log)).await;
+            let fault = fault.map_err(|e| failed(e.chain()))?;
+            let reached = self.log_end(&mut session).await?.number;
+            if let Some((code, why)) = fault {
+                self.set_replay_fault(reached..to, code, why.clone());
+                return Err(failed(why));
+            }
             if reached < last.number {
                 return Err(failed(format!(
                     "it ends at transaction {}, but could be applied only up to {reached}",

@@ -3,7 +3,8 @@
 //! kind.
 
 use std::fs;
-use std::io::{self, BufReader, BufWriter, Read, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use tokio::time::sleep;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::files::remove_file;
 use trine_engine_core::common::log_excerpt::without_values;
-use trine_engine_core::common::safe_fs::{self, Owner};
+use trine_engine_core::common::safe_fs;
 use trine_engine_core::guard::blocking;
 
 use crate::binlog_format::MAGIC;
@@ -31,19 +32,22 @@ const NO_CHANNEL: u16 = 1617;
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Mysql {
-    /// Applies the transactions after `from`, up to `to`.
+    /// Applies the events that `write` makes. Returns the applier's error code and message if it stops early.
     pub(super) async fn apply_on_channel(
         &self,
-        files: &[PathBuf],
-        from: u64,
-        to: u64,
-    ) -> Result<(), EngineError> {
+        write: impl FnOnce(&mut BufWriter<fs::File>) -> io::Result<()> + Send + 'static,
+    ) -> Result<Option<(u16, String)>, EngineError> {
         let mut session = self.new_session().await?;
         self.account
             .write(&self.log_file(INDEX), format!("{}/{LOG}\n", self.paths.relative_logs()).as_bytes())?;
-        let (files, path, owner) = (files.to_vec(), self.log_file(LOG), self.account.owner());
-        blocking(move || write_log(&files, from, to, &path, owner).map_err(EngineError::io("write", path)))
-            .await?;
+        let (path, owner) = (self.log_file(LOG), self.account.owner());
+        let written = blocking(move || {
+            let mut log = BufWriter::new(safe_fs::create(&path, 0o600, owner)?);
+            log.write_all(&MAGIC)?;
+            write(&mut log)?;
+            log.stream_position()
+        });
+        let length = written.await.map_err(EngineError::io("write", self.log_file(LOG)))?;
         let change = format!(
             "change master 'saved' to master_host = 'none', master_use_gtid = no, relay_log_file = '{LOG}', \
              relay_log_pos = 4"
@@ -56,24 +60,22 @@ impl Mysql {
         ] {
             session.run(ACTION, statement).await?;
         }
-        let mut result = Ok(());
-        while result.is_ok() && self.log_end(&mut session).await?.number < to {
+        let fault = loop {
             let status = session.row(ACTION, "show slave 'saved' status").await?;
-            let text =
-                |name: &str| status.as_ref().and_then(|row| column::<String>(row, name)).unwrap_or_default();
-            if text("Slave_SQL_Running") != "Yes" {
-                let (why, last) =
-                    (without_values(&text("Last_SQL_Error")), self.log_end(&mut session).await?);
-                self.set_replay_fault(
-                    last.number..to,
-                    text("Last_SQL_Errno").parse().unwrap_or(0),
-                    why.clone(),
-                );
-                result = Err(EngineError::NeedsRebuild(why));
+            let text = |name: &str| {
+                let value = status.as_ref().and_then(|row| column::<String>(row, name));
+                value.ok_or(EngineError::Unreadable { action: ACTION })
+            };
+            if text("Relay_Log_File")? != LOG || text("Relay_Log_Pos")? == length.to_string() {
+                break None;
+            }
+            if text("Slave_SQL_Running")? != "Yes" {
+                let code = text("Last_SQL_Errno")?.parse().unwrap_or(0);
+                break Some((code, without_values(&text("Last_SQL_Error")?)));
             }
             sleep(POLL_INTERVAL).await;
-        }
-        self.close_channel(&mut session).await.and(result)
+        };
+        self.close_channel(&mut session).await.map(|()| fault)
     }
 
     /// The index of a channel's relay log. It exists as long as the channel may exist.
@@ -129,19 +131,23 @@ pub(crate) fn serial_applier(channel: &str) -> String {
     format!("set global server_id = 4294967294; set global `{channel}`.slave_parallel_mode = 'none'")
 }
 
-fn write_log(files: &[PathBuf], mut from: u64, to: u64, path: &Path, owner: Owner) -> io::Result<()> {
-    let mut log = BufWriter::new(safe_fs::create(path, 0o600, owner)?);
-    log.write_all(&MAGIC)?;
+/// Writes the transactions after `from`, up to `to`.
+pub(super) fn write_log(files: &[PathBuf], mut from: u64, to: u64, log: &mut impl Write) -> io::Result<()> {
     for file in files {
-        let (mut input, mut at) = (BufReader::new(safe_fs::open(file)?), 0);
-        for part in binlog::parts_to_apply(file, &mut from, to)? {
-            input.seek_relative(part.start.wrapping_sub(at).cast_signed())?;
-            io::copy(&mut input.by_ref().take(part.end - part.start), &mut log)?;
-            at = part.end;
-        }
+        copy_parts(file, &binlog::parts_to_apply(file, &mut from, to)?, log)?;
     }
     if from < to {
         return Err(io::Error::other(format!("the binlog that was set aside lacks the transaction {to}")));
     }
-    log.flush()
+    Ok(())
+}
+
+pub(super) fn copy_parts(file: &Path, parts: &[Range<u64>], log: &mut impl Write) -> io::Result<()> {
+    let (mut input, mut at) = (BufReader::new(safe_fs::open(file)?), 0);
+    for part in parts {
+        input.seek_relative(part.start.wrapping_sub(at).cast_signed())?;
+        io::copy(&mut input.by_ref().take(part.end - part.start), log)?;
+        at = part.end;
+    }
+    Ok(())
 }

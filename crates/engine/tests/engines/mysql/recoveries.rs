@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
 use trine_engine_core::engine::*;
 use trine_engine_core::{EngineError, FollowOutcome};
@@ -167,10 +168,7 @@ async fn no_crash_is_damage(cluster: Cluster) {
             let xid = format!("'{epoch}-{writer}'");
             let statement = match writer {
                 0 => format!("{row}; flush binary logs; do sleep(0.05)"),
-                // A standby of MariaDB can lose an XA transaction in a crash by itself.
-                1 if cluster.is_mysql() => {
-                    format!("xa start {xid}; {row}; xa end {xid}; xa prepare {xid}; xa commit {xid}")
-                }
+                1 | 2 => format!("xa start {xid}; {row}; xa end {xid}; xa prepare {xid}; xa commit {xid}"),
                 _ => row.to_owned(),
             };
             writers.spawn(async move { while root.try_run(&statement).await.is_ok() {} });
@@ -194,8 +192,71 @@ async fn no_crash_is_damage(cluster: Cluster) {
         tokio::join!(crash(&primary), crash(&standby));
         primary.promote_in(epoch).await;
         standby.follow(&primary).await;
+        for writer in 0..writers.len() {
+            // As a transaction manager does. Most of them are not prepared.
+            let _ = primary.root().await.try_run(&format!("xa commit '{epoch}-{writer}'")).await;
+        }
+        standby.catch_up(&primary).await;
+        let rows = async |node: &Node| node.root().await.value("select count(*) from app.t").await;
+        assert_eq!(rows(&standby).await, rows(&primary).await, "after {round}");
     }
     if cluster.is_mysql() {
         assert_eq!(primary.root().await.value("select @@log_error_verbosity").await, "2");
+    }
+}
+
+/// Unlogged statements leave what a crash leaves between MariaDB's binlog and InnoDB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn xa_statements_that_innodb_lacks_are_repeated() {
+    let cluster = Cluster::new(trine_engine_mysql::Dialect::MariaDb);
+    let [primary, standby] = two_nodes(&cluster).await;
+    // In this mode, a session leaves its transaction once it is prepared.
+    let prepare = |xid: &str, i: u32| {
+        format!(
+            "set pseudo_slave_mode = 1; xa start {xid}; insert ignore into app.t (i) values ({i}); \
+             xa end {xid}; xa prepare {xid};"
+        )
+    };
+    let (odd, rows) = ("X'00ff27', 'b', 7", "select group_concat(i order by i) from app.t where i > 100");
+    let (committed, undone, first) = (prepare(odd, 101), prepare("'undone'", 102), prepare("'reused'", 103));
+    let logged = [
+        format!(
+            "{} {committed} xa commit {odd}; flush binary logs; flush binary logs",
+            prepare("'old'", 104)
+        ),
+        format!("{undone} xa rollback 'undone'; {}", prepare("'empty'", 1)),
+        format!("{first} xa rollback 'reused'; {}", prepare("'reused'", 105)),
+        format!("{} xa commit 'lost'; {}", prepare("'lost'", 106), prepare("'lost'", 107)),
+    ];
+    for statements in logged {
+        primary.root().await.run(&statements).await;
+    }
+    standby.catch_up(&primary).await;
+    for (node, crashes) in [(&standby, 2), (&primary, 1)] {
+        let undo = "xa rollback 'lost'; xa rollback 'reused'; delete from app.t where i = 101;";
+        node.unlogged_session().await.run(&format!("{undo} {committed} {undone} {first}")).await;
+        let state = "select concat_ws(' ', @@gtid_binlog_state, @@gtid_slave_pos, @@expire_logs_days)";
+        let before = node.root().await.value(state).await;
+        for _ in 0..crashes {
+            node.kill_and_wait().await;
+            // The node was down until its binlog has expired.
+            for file in fs::read_dir(node.data()).unwrap() {
+                let long_ago = SystemTime::now() - Duration::from_hours(100);
+                fs::File::open(file.unwrap().path()).unwrap().set_modified(long_ago).unwrap();
+            }
+            node.engine.start().await.unwrap();
+            assert_eq!(node.root().await.value(rows).await, "101,106");
+            assert_eq!(node.root().await.value(state).await, before);
+        }
+    }
+    primary.promote_in(3).await;
+    standby.follow(&primary).await;
+    primary.root().await.run(&format!("{undone} {}", prepare("'empty'", 108))).await;
+    for xid in ["undone", "old", "reused", "lost", "empty"] {
+        primary.root().await.run(&format!("xa commit '{xid}'")).await;
+    }
+    standby.catch_up(&primary).await;
+    for node in [&standby, &primary] {
+        assert_eq!(node.root().await.value(rows).await, "101,102,104,105,106,107,108");
     }
 }
