@@ -34,6 +34,8 @@ struct Data {
     is_down: bool,
     /// How long the first rows take.
     stall: Duration,
+    /// How long each look at the log's position takes.
+    lag: Duration,
     before_read: Option<Hook>,
     reads: Vec<(String, u64)>,
 }
@@ -58,6 +60,10 @@ impl<const PHYSICAL: bool> Reader for Fake<PHYSICAL> {
     }
 
     async fn log_position(&mut self) -> Result<u64, EngineError> {
+        let lag = self.0.lock().unwrap().lag;
+        if !lag.is_zero() {
+            tokio::time::sleep(lag).await;
+        }
         if self.0.lock().unwrap().is_down { Err(EngineError::NotRunning) } else { Ok(0) }
     }
 
@@ -322,6 +328,17 @@ async fn the_pace_begins_after_an_allowance() {
         copies.finds(&[], ALL).await;
         assert_eq!(began.elapsed(), Duration::from_secs(seconds));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn small_parts_share_the_wait_for_a_standby() {
+    let seconds = async |tables: u64| {
+        let small = |data: &mut Data| data.tables = (0..tables).map(|n| (n.to_string(), vec![7])).collect();
+        let (copies, began) = (Logical::new(2).with(1, small).with(2, small), Instant::now());
+        copies.with(2, |data| data.lag = Duration::from_secs(1)).finds(&[], "n1 n2").await;
+        began.elapsed().as_secs()
+    };
+    assert_eq!(seconds(ROWS_AT_ONCE).await, seconds(1).await);
 }
 
 #[tokio::test(start_paused = true)]

@@ -22,7 +22,7 @@ const STANDBY_WORK: Duration = Duration::from_millis(500);
 /// of its pace, and for at most this much work.
 const ALLOWED_SECONDS: u32 = 8;
 const ALLOWED_WORK: Duration = Duration::from_secs(10);
-/// A physical copy has many small files. One question covers up to so many of them, or so many bytes.
+/// Each question waits for the standbys to catch up, so it covers up to so many parts, or so many bytes.
 const BATCH_PARTS: usize = 256;
 const BATCH_BYTES: u64 = 4 << 20;
 /// How long suspicions wait for a flush, which costs a busy database much. The cursor waits with them.
@@ -146,7 +146,7 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
     /// `rest` is `None` at the beginning of a table.
     async fn pass(&mut self, item: &str, offset: u64, rest: Option<&R::Part>) -> Result<(), EngineError> {
         let bytes: u64 = self.batch.iter().map(|piece| piece.bytes).sum();
-        if R::IS_PHYSICAL && !self.batch.is_empty() && self.batch.len() < BATCH_PARTS && bytes < BATCH_BYTES {
+        if !self.batch.is_empty() && self.batch.len() < BATCH_PARTS && bytes < BATCH_BYTES {
             return Ok(());
         }
         let pause = self.compare_batch().await?;
