@@ -241,7 +241,7 @@ async fn xa_statements_that_innodb_lacks_are_repeated() {
             node.kill_and_wait().await;
             // The node was down until its binlog has expired.
             for file in fs::read_dir(node.data()).unwrap() {
-                let long_ago = SystemTime::now() - Duration::from_hours(100);
+                let long_ago = SystemTime::UNIX_EPOCH + Duration::from_hours(24);
                 fs::File::open(file.unwrap().path()).unwrap().set_modified(long_ago).unwrap();
             }
             node.engine.start().await.unwrap();
