@@ -75,6 +75,7 @@ struct MysqlContentReader {
     only: Option<TableWords>,
     /// Whether they are listed with their sizes. That opens each table, and takes too long for an answer.
     measures: bool,
+    was_interrupted: bool,
 }
 
 impl Mysql {
@@ -152,6 +153,7 @@ impl Mysql {
             damage: Arc::clone(&self.damage),
             only: None,
             measures: true,
+            was_interrupted: false,
         })
     }
 }

@@ -34,9 +34,12 @@ const CRASH_EXIT_CODE: i32 = 2;
 
 impl MysqlContentReader {
     /// Returns the content of a part whose reading has failed, if the cause is in the table's files.
-    pub(super) fn unreadable(&self, part: &RowRange, error: &EngineError) -> Option<Content> {
+    pub(super) fn unreadable(&mut self, part: &RowRange, error: &EngineError) -> Option<Content> {
         let EngineError::MySql { source: Error::Server(error), .. } = error else {
-            self.damage.known().interrupted = serde_json::to_string(part).ok();
+            // The rest of a batch fails on the same connection, and is not the cause.
+            if !std::mem::replace(&mut self.was_interrupted, true) {
+                self.damage.known().interrupted = serde_json::to_string(part).ok();
+            }
             return None;
         };
         let in_engine = || error.message.split(' ').find_map(|word| word.parse().ok());
