@@ -44,7 +44,7 @@ impl MysqlBackups {
 }
 
 impl Mysql {
-    /// Ends what a start has done for `replication/xa_recovery.rs`. With a store, its shipper does so.
+    /// Lets the binlog expire again after the XA recovery. With a store, the shipper decides this.
     pub(crate) async fn resume_expiry(&self, session: &mut MysqlSession) -> Result<(), EngineError> {
         if self.has_store.load(Ordering::Relaxed) {
             return Ok(());

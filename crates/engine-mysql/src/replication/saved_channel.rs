@@ -45,6 +45,7 @@ impl Mysql {
             let mut log = BufWriter::new(safe_fs::create(&path, 0o600, owner)?);
             log.write_all(&MAGIC)?;
             write(&mut log)?;
+            // This also flushes the buffer.
             log.stream_position()
         });
         let length = written.await.map_err(EngineError::io("write", self.log_file(LOG)))?;

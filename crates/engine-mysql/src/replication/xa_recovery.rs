@@ -59,8 +59,8 @@ impl Statement {
 }
 
 impl Mysql {
-    /// Before a start: notes from which file on a crash may have cut an `XA PREPARE` short. The start moves
-    /// the binlog's checkpoint, so an earlier note stays.
+    /// Before a start: records the first binlog file that may have an interrupted `XA PREPARE`. The start
+    /// moves the binlog's checkpoint, so an earlier record stays.
     pub(super) fn begin_xa_recovery(&self) -> Result<(), EngineError> {
         let (note, logs) = (self.own_file(own::XA_FROM), self.paths.logs());
         if note.exists() || binlogs_in(&logs).map_err(unreadable(WHAT))?.last().is_none_or(|f| is_closed(f)) {
@@ -145,7 +145,7 @@ fn last_steps(files: &[PathBuf], prepared: &BTreeSet<String>) -> io::Result<BTre
             };
             let before = steps.get(&xid).map(|step| step.statement);
             let statement = match prepares {
-                // With only its `XA END`, it has no changes, and InnoDB keeps nothing of it.
+                // The transaction has only `XA END` and this event, so InnoDB keeps nothing of it.
                 true if count == 2 => return,
                 true if before == Some(Statement::Rollback) => Statement::PrepareAfterRollback,
                 true => Statement::Prepare,
