@@ -56,10 +56,10 @@ chosen=$(list "${choice[@]}")
 has() { grep -qE "$1" <<<"$chosen"; }
 
 say "Installing other servers and versions"
-bash scripts/install.sh mysql postgresql-18 >/dev/null
+bash scripts/install.sh mysql postgresql-18 drivers >/dev/null
 if [ "$tier" != gate ]; then
     mapfile -t versions < <(grep -oE '[a-z]+-[0-9.]+' <<<"$known")
-    bash scripts/install.sh ci deb machines "${versions[@]}" patroni cloud-init drivers \
+    bash scripts/install.sh ci deb machines "${versions[@]}" patroni cloud-init \
         moto localbucket s3rver azurite >/dev/null
     # Each of these takes minutes.
     ! has preset || bash scripts/install.sh presets
