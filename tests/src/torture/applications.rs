@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::{join_all, try_join_all};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::Cluster;
 use crate::wait::wait_until;
@@ -81,6 +81,16 @@ impl Habit {
         texts.into_iter().map(str::to_owned).collect()
     }
 
+    /// The pause after a round that took this long. A standby of MariaDB applies a bulk load more slowly than
+    /// the primary commits it, so on a slow machine it would never catch up behind a fixed pause.
+    fn pause(self, round: Duration) -> Duration {
+        match self {
+            Self::Bulk => (5 * round).clamp(Duration::from_secs(1), ROUND),
+            Self::Storm => Duration::from_secs(3),
+            _ => Duration::from_secs(1),
+        }
+    }
+
     async fn round(self, dsn: &str, batch: u64) -> Result<()> {
         let is_mysql = mariadb::is_mariadb(dsn);
         if self == Self::Prepared {
@@ -148,6 +158,7 @@ impl Applications {
                 let (mut batch, mut committed) = ((place as u64) << 32, Vec::new());
                 while !own.stop.load(Ordering::Relaxed) {
                     batch += 1;
+                    let begun = Instant::now();
                     match timeout(ROUND, habit.round(dsn, batch))
                         .await
                         .unwrap_or_else(|late| Err(late.into()))
@@ -159,7 +170,7 @@ impl Applications {
                         }
                         Err(failure) => *error.lock().unwrap() = format!("{failure:#}"),
                     }
-                    sleep(Duration::from_secs(if habit == Habit::Storm { 3 } else { 1 })).await;
+                    sleep(habit.pause(begun.elapsed())).await;
                 }
                 committed
             };
