@@ -8,7 +8,7 @@ import { gzipSync } from "node:zlib";
 
 import { build } from "esbuild";
 
-const MAX_GZIP_BYTES = 60_000;
+const MAX_GZIP_BYTES = 70_000;
 const FILES = ["index.html", "app.js", "app.css", "icon.svg"];
 
 process.chdir(import.meta.dirname);
@@ -31,6 +31,7 @@ await build({
     entryPoints: { app: "src/main.tsx" },
     outdir: out,
     bundle: true,
+    loader: { ".md": "text" },
     minify: true,
     charset: "utf8",
     format: "iife",

@@ -5,6 +5,7 @@
 import { randomBytes } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
+import { pathToFileURL } from "node:url";
 import { parseArgs } from "node:util";
 
 import { history, seriesNames } from "./fake/history.mjs";
@@ -22,7 +23,8 @@ const FILES = {
 const SESSION_MS = 12 * 3_600_000;
 const CODE_MS = 5 * 60_000;
 
-const inCrate = (path) => new URL(`../${path}`, import.meta.url);
+/** The built console. `CONSOLE_DIST` names another build than that of the repository. */
+const DIST = pathToFileURL(`${process.env.CONSOLE_DIST ?? `${import.meta.dirname}/../dist`}/`);
 
 /** The same policy as that of the real server (crates/api/src/routes/mod.rs). */
 const POLICY =
@@ -37,7 +39,7 @@ class Refusal {
 
 export class FakeServer {
     /** `open`: everybody may read, as on the node's own machine. */
-    constructor({ scenario = "healthy", port = 0, open = false, dist = inCrate("dist/") } = {}) {
+    constructor({ scenario = "healthy", port = 0, open = false, dist = DIST } = {}) {
         Object.assign(this, {
             port,
             open,
@@ -227,7 +229,13 @@ export class FakeServer {
                 return SPECIFICATION;
             case "GET /v1/doctor":
                 this.requireChange(request, address);
-                return FINDINGS;
+                return { ...FINDINGS, verdict: cluster.status.verdict };
+            case "GET /v1/applications":
+                return { databases: [{ name: "app", owner: "app", open: false }], users: [] };
+            case "GET /v1/logs": {
+                const line = `ERROR: ${cluster.status.cluster} ${ACTIVITY.nodes[0].sessions[0].statement}`;
+                return { lines: query.has("after") ? [] : [line], cursor: 1 };
+            }
         }
         this.requireRead(request);
         switch (url.pathname) {
@@ -253,8 +261,6 @@ export class FakeServer {
                 return cluster.availability(query.get("month"));
             case "/v1/activity":
                 return ACTIVITY;
-            case "/v1/activity/end":
-                return {};
             case "/v1/drills":
                 return cluster.drills;
             default:

@@ -22,12 +22,7 @@ const PICTURES = [
     ["backups-gap", "healthy", `backups?time=${Date.now() - 4.5 * 86_400_000}`],
     ["backups-no-store", "empty", "backups"],
     ["drills", "healthy", "drills"],
-    [
-        "settings",
-        "healthy",
-        "settings",
-        (page) => page.getByRole("button", { name: "Examine the databases" }).click(),
-    ],
+    ...["sessions", "logs", "doctor", "settings"].map((place) => [place, "healthy", place]),
     ["login", "healthy", "overview"],
     ["failover", "failover", "overview"],
     ["degraded", "degraded", "overview", (page) => page.locator("summary").first().click()],

@@ -12,6 +12,7 @@ export class FakeCluster {
             epoch: 12,
             primary: names[0],
             health: "healthy",
+            verdict: { tone: "good", headline: "All is well.", todo: "n1 takes writes.", since_ms: null },
             paused: null,
             sync: { standbys: names.slice(1), acks: 1 },
             endpoints: { writer: [], reader: [], instance: [], api: [] },
@@ -45,6 +46,11 @@ export class FakeCluster {
     /** Tells all streams that something has changed. */
     changed() {
         for (const listener of this.listeners) listener();
+    }
+
+    /** Sets the verdict. The agent's rules for it are not repeated here. */
+    judge(tone, headline, since_ms = null) {
+        this.status.verdict = { tone, headline, todo: "Run `trine status`.", since_ms };
     }
 
     node(name) {
@@ -423,6 +429,15 @@ function fakeNode(name, index) {
             ],
         },
         round_trip_ms: {},
+        resources: {
+            database_version: "18.4",
+            installed_version: index === 2 ? "18.6" : undefined,
+            database_bytes: 35 * GB,
+            disk: { used: 41 * GB, limit: 100 * GB },
+            memory: { used: 5 * GB, limit: 16 * GB },
+            connections: { used: 38, limit: 300 },
+            warnings: 1,
+        },
     };
 }
 

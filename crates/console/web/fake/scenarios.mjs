@@ -70,12 +70,15 @@ function trouble(
     cluster,
     { id, about = null, severity = "warning", text, ageMs, alarm = true, checks = [], evidence = {} },
 ) {
+    const title = text.split(":").slice(0, 2).join(":");
+    if (alarm) cluster.judge("warn", `${title}.`);
     const since_ms = Date.now() - ageMs;
     const alarm_since_ms = alarm ? since_ms + 60_000 : null;
     cluster.status.troubles.push({
         id,
         severity,
         about,
+        title,
         text,
         since_ms,
         alarm_since_ms,
@@ -103,6 +106,7 @@ function unreachable(cluster, name) {
         lag_bytes: null,
         lag_seconds: null,
         agent_version: null,
+        resources: undefined,
         problem: "no report from its agent",
     };
     Object.assign(cluster.node(name), gone, unknown, {
@@ -152,6 +156,7 @@ export const SCENARIOS = {
             health: "unavailable",
             leader: "n2",
         });
+        cluster.judge("busy", "A new primary is being elected.", Date.now() - 700);
         Object.assign(cluster.node("n2"), { state: "sealed" });
         Object.assign(cluster.node("n3"), { state: "sealed" });
         trouble(cluster, {
@@ -215,6 +220,7 @@ export const SCENARIOS = {
     /** The node that serves the page is alone. */
     alone() {
         const cluster = lived();
+        cluster.judge("bad", "n1 reaches no majority.", Date.now() - 63_000);
         unreachable(cluster, "n2");
         unreachable(cluster, "n3");
         Object.assign(cluster.node("n1"), {
@@ -237,6 +243,7 @@ export const SCENARIOS = {
         const cluster = new FakeCluster();
         const { status } = cluster;
         status.epoch = 2;
+        cluster.judge("busy", "n2 and n3 get their first copy.");
         cluster.event("creation", "cluster prod created; n1 has the first copy", {
             at: Date.now() - 9000,
             node: "n1",
@@ -287,6 +294,7 @@ export const SCENARIOS = {
             replica("r4", "starting", { staleness_seconds: null, position: null, cpu_percent: null }),
             replica("r5", "draining", { connections: 2 }),
         ];
+        cluster.judge("warn", "The read replica r3 is stale.");
         const problem = "the command up has failed: the quota of instances is reached";
         cluster.status.autoscaling = {
             metric: "cpu",

@@ -42,6 +42,9 @@ export function sentence(text: string): string {
 /** A text as one word for the shell. */
 export const quoted = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
+/** The same, with quotes only where the shell needs them. */
+export const word = (text: string) => (/^[\w/:.=-]+$/.test(text) ? text : quoted(text));
+
 const two = (n: number, digits = 2) => String(n).padStart(digits, "0");
 
 /** The time of day in the reader's time zone: 03:12:04. */

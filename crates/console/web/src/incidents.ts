@@ -14,14 +14,10 @@ export interface Incident {
     planned: boolean;
     /** Whether a new cluster gets its first primary. That is no change of the primary. */
     isCreation: boolean;
-    /**
-     * In milliseconds since the Unix epoch: the last sign of the old primary, or the start of the switchover.
-     */
+    /** The time of the first event, in milliseconds since the Unix epoch. */
     beganMs: number;
-    /** How long the old primary had been silent when the first event was made. */
-    silenceMs: number;
     steps: Step[];
-    /** How long there was no open primary. `null`: there is still none. */
+    /** How long the steps took. Clients may have waited much longer. `null`: no primary is open yet. */
     lengthMs: number | null;
 }
 
@@ -58,8 +54,7 @@ function incident(events: EventView[], isCreation: boolean): Incident {
     const first = events[0] as EventView;
     const last = events.at(-1) as EventView;
     const planned = events.some((event) => /^switchover |begins: switchover$/.test(event.text));
-    const silenceMs = planned ? 0 : silence(first.evidence);
-    const beganMs = Date.parse(first.time) - silenceMs;
+    const beganMs = Date.parse(first.time);
     let latest = 0;
     const steps = events.map((event) => {
         // The nodes' clocks may differ by some milliseconds.
@@ -71,7 +66,6 @@ function incident(events: EventView[], isCreation: boolean): Incident {
         planned,
         isCreation,
         beganMs,
-        silenceMs,
         steps,
         lengthMs: isLast(last) ? latest : null,
     };
@@ -88,13 +82,4 @@ function title(events: EventView[], planned: boolean, isCreation: boolean): stri
     if (!to) return from ? `${what}: ${from} no longer leads` : "A primary is being elected";
     if (!from) return `${to} becomes the primary`;
     return from === to ? `${to} leads again` : `${what} from ${from} to ${to}`;
-}
-
-/** How long the voters had not heard the old primary, by their reports in the evidence. */
-function silence(evidence: unknown): number {
-    const reports = Object.values((evidence ?? {}) as Record<string, unknown>);
-    const silences = reports
-        .map((report) => Number(/ for (\d+) ms$/.exec(String(report))?.[1]))
-        .filter((ms) => ms > 0);
-    return silences.length > 0 ? Math.min(...silences) : 0;
 }

@@ -4,10 +4,13 @@ import { effect } from "@preact/signals";
 import { type JSX, render } from "preact";
 
 import { ActionPanel } from "./actions/panel";
+import { TaskPanel } from "./actions/task";
 import { ChangePanel } from "./changes/panel";
 import { BackupsPage } from "./pages/backups";
+import { DoctorPage } from "./pages/doctor";
 import { DrillsPage } from "./pages/drills";
 import { LoginPage } from "./pages/login";
+import { LogsPage } from "./pages/logs";
 import { NodesPage } from "./pages/nodes";
 import { OverviewPage } from "./pages/overview";
 import { PerformancePage } from "./pages/performance";
@@ -27,9 +30,11 @@ const PAGES: Record<Page, () => JSX.Element | null> = {
     timeline: TimelinePage,
     performance: PerformancePage,
     sessions: SessionsPage,
+    logs: LogsPage,
     nodes: NodesPage,
     backups: BackupsPage,
     drills: DrillsPage,
+    doctor: DoctorPage,
     settings: SettingsPage,
 };
 
@@ -46,6 +51,7 @@ function App() {
             </main>
             <ActionPanel />
             <ChangePanel />
+            <TaskPanel />
         </>
     );
 }

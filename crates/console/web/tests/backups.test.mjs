@@ -21,8 +21,10 @@ test("the pointer, the keyboard and the field choose a time, and a gap has two s
     await headline(page, /^Each time since .* can be restored\.$/);
     await page.getByText("The earlier times have 1 gap.").waitFor();
     await command(page, "latest").waitFor();
-    assert.match(await page.getByRole("table").innerText(), /verified .*held by audit \(until/s);
-    assert.doesNotMatch(await page.locator("main").innerText(), /Nothing expires/);
+    const [holds, backups] = await page.getByRole("table").allInnerTexts();
+    assert.match(backups, /verified .*held by audit/s);
+    assert.match(holds, /audit/);
+    assert.doesNotMatch(holds, /ended/);
 
     const slider = page.getByRole("slider");
     for (const key of ["PageDown", "ArrowLeft", "Shift+ArrowRight"]) await slider.press(key);
@@ -113,7 +115,7 @@ test("without a store, without a backup, and with a store that is away or behind
     await headline(page, /^Each time since/);
     const text = "n1: the store lacks more than 6 s of the log";
     cluster.status.troubles = [
-        { id: "store/n1", text, since_ms: Date.now(), alarm_since_ms: null, checks: [] },
+        { id: "store/n1", title: "", text, since_ms: Date.now(), alarm_since_ms: null, checks: [] },
     ];
     cluster.changed();
     await headline(page, "The backups need you.");

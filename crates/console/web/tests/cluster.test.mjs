@@ -1,12 +1,14 @@
 // Each page and each action on a real cluster. The tests share the cluster, and run in this order.
 
 import assert from "node:assert/strict";
+import { execFileSync } from "node:child_process";
 import { createHash, createHmac } from "node:crypto";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { after, test } from "node:test";
+import { setTimeout } from "node:timers/promises";
 
-import { consoleOf, read, settled, shell, trine } from "./local-cluster.mjs";
+import { connect, consoleOf, read, settled, shell, sql, trine } from "./local-cluster.mjs";
 import { PAGES, barriers, closeBrowser, open, panelOf, visit } from "./target.mjs";
 
 after(closeBrowser);
@@ -15,6 +17,16 @@ after(closeBrowser);
 async function openPrimary(t, place) {
     const status = await settled();
     return { ...status, ...(await open(t, { real: consoleOf(status.primary), place })) };
+}
+
+const headline = (page, name) => page.getByRole("heading", { level: 1, name }).waitFor();
+const press = (within, name) => within.getByRole("button", { name, exact: true }).click();
+const writerUri = async () => (await trine("endpoints", "--for", "libpq")).trim();
+
+/** Waits for the result of the open panel, and closes it. */
+async function closeAfter(page, text) {
+    await panelOf(page).getByText(text).waitFor();
+    await page.keyboard.press("Escape");
 }
 
 test("the creation of a cluster is no change of the primary", async (t) => {
@@ -31,6 +43,8 @@ test("the primary's node is killed", async (t) => {
     const { primary, standby, cluster } = await settled();
     const { page: watcher } = await open(t, { real: consoleOf(standby), place: "timeline" });
     const { page, server } = await open(t, { real: consoleOf(primary), place: "timeline?words=epoch" });
+    const { page: guest } = await open(t, { real: consoleOf(primary), place: "nodes", login: false });
+    await guest.getByText(`Live from ${primary}`).waitFor();
     await watcher.getByText(`Live from ${standby}`).waitFor();
     await page.getByText(`Live from ${primary}`).waitFor();
     // The page gets a login code for each other node in advance.
@@ -42,7 +56,8 @@ test("the primary's node is killed", async (t) => {
 
     await t.test("another node's timeline draws the failover without a reload", async () => {
         const failover = watcher.getByRole("article", { name: `Failover from ${primary} to` }).first();
-        assert.match(await failover.innerText(), /without a primary.*silent.*is primary in.*is open/s);
+        await failover.getByText(/writes paused for/).waitFor();
+        assert.match(await failover.innerText(), /wait or fail.*is primary in.*is open/s);
         await failover.getByRole("button", { name: /may have failed/ }).first().click();
         await failover.getByText(/has not renewed a lease for \d+ ms/).first().waitFor();
     });
@@ -58,12 +73,28 @@ test("the primary's node is killed", async (t) => {
 
     await t.test("the visitor is still logged in there, and acknowledges the alarm", async () => {
         await visit(page, "overview");
-        const alarm = page.getByRole("article", { name: `Alarm: ${primary}: no report` });
+        const alarm = page.getByRole("article", { name: "Alarm:" }).filter({ hasText: "no report" });
+        await alarm.waitFor();
+        const { troubles } = await read("/v1/status", standby);
+        const { title } = troubles.find(({ id }) => id === `agent-unreachable/${primary}`);
+        assert.equal(await alarm.getByRole("heading").innerText(), title);
+        await alarm.getByText("Runbook").click();
+        await alarm.getByText("The node's agent does not report.").waitFor();
         await alarm.getByRole("button", { name: "I take care of it …" }).click();
         await panelOf(page).getByText(`trine alarms acknowledge agent-unreachable/${primary}`).waitFor();
         await panelOf(page).getByRole("button", { name: "I take care of it" }).click();
         await visit(watcher, "overview");
         await watcher.getByText(/takes care of it/).first().waitFor();
+    });
+
+    await t.test("a visitor without a login keeps the place too", async () => {
+        await guest.getByText(`${primary} no longer answers.`).waitFor();
+        assert.equal(new URL(guest.url()).hash, "#/nodes");
+    });
+
+    await t.test("the notice about the node ends when the node is back", async () => {
+        await trine("local", "start-node", primary);
+        await page.getByText("This page goes on with").waitFor({ state: "detached" });
     });
 });
 
@@ -185,7 +216,7 @@ test("repair is paused with a reason, and resumed", async (t) => {
     await panelOf(page).getByText(`trine pause --reason 'it'\\''s new disks'`).waitFor();
     await button.click();
     await panelOf(page).getByRole("button", { name: "Close" }).last().click();
-    await page.getByRole("heading", { level: 1, name: "Writes work. Automatic repair is paused." }).waitFor();
+    await page.getByRole("heading", { level: 1, name: /paused/ }).waitFor();
     assert.equal((await read("/v1/status", primary)).paused, "it's new disks");
 
     await page.getByRole("button", { name: "Resume repair …" }).click();
@@ -211,8 +242,14 @@ test("a drill is started, watched, and reported", async (t) => {
     const { page } = await openPrimary(t, "drills");
     await page.getByRole("button", { name: "Start a drill …" }).click();
     await panelOf(page).getByRole("button", { name: "Start the drill" }).click();
+    await panelOf(page).getByText("The drill has begun.").waitFor();
+    // A reload loses the answer. After 5 s, a request without a trace counts as lost.
+    await setTimeout(5000);
+    await page.reload();
+    const outcome = panelOf(page).getByRole("status").filter({ hasNotText: "Sent." });
+    assert.match(await outcome.innerText(), /The drill has begun/);
     await panelOf(page).getByRole("button", { name: "Watch the drill" }).click();
-    await page.getByRole("heading", { level: 1, name: "A drill is under way." }).waitFor();
+    await page.getByRole("article").getByText("database of standby").waitFor();
     // On a busy machine, the drill may miss its aim for the pause.
     await page.getByRole("heading", { level: 1, name: /^The last drill/ }).waitFor();
     assert.equal(await page.getByRole("article").count(), 1);
@@ -282,6 +319,8 @@ test("each page shows the cluster's own data, without errors", async (t) => {
         timeline: /Switchover from n\d to n\d/,
         performance: /state\s*[\d.]+ m?s/,
         sessions: /\d+ of [\d,]+ sessions? are active/,
+        logs: /database system is ready/,
+        doctor: /examined on/,
         nodes: /127\.0\.0\.3/,
         backups: /Ships the log\s*n\d/,
         drills: /acknowledged rows/,
@@ -292,8 +331,9 @@ test("each page shows the cluster's own data, without errors", async (t) => {
         await page.locator("main", { hasText: texts[place] }).waitFor();
         assert.match(await page.locator("h1").innerText(), /\.$/);
     }
-    await page.getByRole("button", { name: "Examine the databases" }).click();
-    await page.getByRole("heading", { level: 1, name: /are ready|should be solved/ }).waitFor();
+    await visit(page, "overview");
+    const figures = /^n\d( [\d.]+ .B of [\d.]+ .B){2} \d+ of \d+ [\d.]+ MB \d+\.\d+/;
+    await page.getByRole("row", { name: figures }).nth(2).waitFor();
     assert.doesNotMatch(JSON.stringify(await read("/v1/status")), /a-secret/);
     assert.deepEqual(problems, []);
 });
@@ -370,11 +410,293 @@ test("controls that a role lacks are disabled, with the reason", async (t) => {
             .and(page.locator(":disabled"))
             .getByText("Add a")
             .waitFor();
-        assert.equal(
-            await page.getByRole("button", { name: "Rebuild …" }).first().isDisabled(),
-            role === "viewer",
-        );
+        for (const name of ["Rebuild …", "Restart …"])
+            assert.equal(await page.getByRole("button", { name }).first().isDisabled(), role === "viewer");
+        await visit(page, "logs");
+        await headline(page, "The logs need an admin's login.");
     }
+});
+
+test("a text with quotes is edited as the database has it", async (t) => {
+    const key = "engine.parameters.search_path";
+    await trine("set", "--yes", `${key}="$user", public`);
+    t.after(() => trine("unset", "--yes", key));
+    const { page, primary, cluster } = await openPrimary(t, "settings");
+    let before = '"$user", public';
+    for (const value of ['"$user", public, shop', '"$user"']) {
+        await page.getByRole("row", { name: `${key} ${before} set` }).waitFor();
+        await press(page, `Change ${key}`);
+        const field = panelOf(page).getByLabel("Value");
+        assert.equal(await field.inputValue(), before);
+        await field.fill(value);
+        await field.press("Enter");
+        await confirmChange(page, `Set ${key}`, cluster);
+        await closeWhenDone(page);
+        assert.equal(await sql(primary, "show search_path"), value);
+        before = value;
+    }
+    await page.getByLabel("Search in the keys").fill("store.url");
+    await page.getByRole("row", { name: /^store.url file:/ }).waitFor();
+});
+
+test("the top Revert undoes the change of a priority", async (t) => {
+    const { page, standby, cluster } = await openPrimary(t, "settings");
+    const priority = async () => (await settled()).nodes.find(({ name }) => name === standby).priority;
+    const before = await priority();
+    await trine("set", "--yes", `members.${standby}.priority=7`);
+    assert.equal(await priority(), 7);
+    const row = page.getByRole("row", { name: /^Revision.*priority/ });
+    await row.getByText("Revert …", { exact: true }).click();
+    await confirmChange(page, /^Go back to revision/, cluster);
+    await closeWhenDone(page);
+    assert.equal(await priority(), before);
+});
+
+test("a failover that another node wins says so", async (t) => {
+    const { page, primary, standby, nodes, sync } = await openPrimary(t);
+    await press(page, "Fail over …");
+    await panelOf(page).getByLabel("New primary").selectOption(standby);
+    // The chosen standby misses a commit, because its WAL receiver stands still.
+    const { database_pid } = nodes.find(({ name }) => name === standby);
+    const receiver = Number(execFileSync("pgrep", ["-P", String(database_pid), "-f", "walreceiver"]));
+    process.kill(receiver, "SIGSTOP");
+    await sql(primary, "create table missed as select generate_series(1, 1000)");
+    await press(panelOf(page), `Fail over to ${standby}`);
+    const outcome = panelOf(page).getByRole("status");
+    await outcome.getByText(/took over|done/i).waitFor();
+    execFileSync("sh", ["-c", `kill -CONT ${receiver} 2>/dev/null || true`]);
+    const winner = (await settled()).primary;
+    assert.ok(winner !== standby && [primary, ...sync.standbys].includes(winner));
+    assert.match(await outcome.innerText(), new RegExp(`^${winner} took over instead`));
+    assert.doesNotMatch(await panelOf(page).innerText(), /as it was|try again/i);
+});
+
+test("a pause that would replace another one warns", async (t) => {
+    const { page } = await openPrimary(t);
+    await press(page, "Pause repair …");
+    await trine("pause", "--reason", "new disks", "--for", "30m");
+    t.after(() => trine("resume"));
+    await panelOf(page).getByText(/already paused until .*\d\d:\d\d: new disks/).waitFor();
+});
+
+test("an idle session that blocks another one is shown, and ended after a question", async (t) => {
+    const { page } = await openPrimary(t, "sessions");
+    const uri = await writerUri();
+    await once(connect(t, uri, "holder", "select pg_advisory_lock(86);").stdout, "data");
+    const victim = connect(t, uri, "victim", `select pg_advisory_lock(86), '${"long".repeat(70)}';`);
+    const isServed = once(victim.stdout, "data");
+    for (let i = 0; i < 3; i++) connect(t, uri, "leak", "");
+    await headline(page, "Locks hold up 1 session.");
+    const waiting = page.getByRole("row", { name: /victim.*active/ });
+    const lines = await waiting.getByRole("rowheader").evaluate((cell) => {
+        const range = document.createRange();
+        range.selectNodeContents(cell);
+        return range.getClientRects().length;
+    });
+    assert.equal(lines, 1);
+
+    // The second click of a double click confirms nothing, wherever it lands.
+    await waiting.getByRole("button", { name: "Cancel …" }).dblclick();
+    const confirm = panelOf(page).getByRole("button", { name: /^Cancel the statement/ });
+    await confirm.dispatchEvent("click", { detail: 2 });
+    await setTimeout(2500);
+    assert.ok(await confirm.isEnabled());
+    await page.keyboard.press("Escape");
+    assert.equal(await waiting.count(), 1);
+
+    await page.getByRole("row", { name: /holder.*idle for.*blocks 1 session/ }).getByText("End …").click();
+    await panelOf(page).getByRole("button", { name: /^End the session/ }).click();
+    await closeAfter(page, "The session is ended.");
+    await isServed;
+
+    await page.getByText(/n\d uses \d+ of \d+ connections/).waitFor();
+    await page.getByRole("row", { name: /^leak as app on n\d 3 3$/ }).getByRole("link").click();
+    await page.getByRole("row", { name: /leak.*idle for/ }).nth(2).waitFor();
+});
+
+test("the logs of another node are searched and followed, and stay text", async (t) => {
+    const { page, standby, problems } = await openPrimary(t, "logs");
+    const fail = (text) => assert.rejects(sql(standby, `select "<img src=x> ${text}"`));
+    await fail("Needle 1");
+    await page.getByLabel("Node", { exact: true }).selectOption(standby);
+    await page.getByLabel("Search in the log").fill("needle");
+    const log = page.getByRole("region", { name: "The lines" });
+    await log.filter({ hasNotText: "database system" }).getByText("<img src=x> Needle 1").waitFor();
+    await fail("Needle 2");
+    await log.getByText("Needle 2").waitFor();
+    const lines = (await log.innerText()).split("\n");
+    assert.ok(lines.every((line) => line.includes("Needle")));
+    assert.equal(lines.filter((line) => /ERROR.*Needle/.test(line)).length, 2);
+    await page.getByLabel("Search in the log").fill("");
+    await press(page, "Agent");
+    await log.getByText(/ INFO /).waitFor();
+    assert.deepEqual(problems, []);
+});
+
+test("one database is restarted, and then all in turn", async (t) => {
+    const { page, standby, nodes } = await openPrimary(t, "nodes");
+    const startOf = ({ name }) => sql(name, "select pg_postmaster_start_time()");
+    const started = () => Promise.all(nodes.map(startOf));
+    const restarted = async (title) => {
+        const before = await started();
+        await press(panelOf(page), title);
+        await closeAfter(page, "The restart is done.");
+        await settled();
+        const after = await started();
+        return nodes.filter((_, index) => before[index] !== after[index]).map(({ name }) => name);
+    };
+    await press(page.getByRole("article", { name: `Node ${standby}` }), "Restart …");
+    assert.deepEqual(await restarted(`Restart the database of ${standby}`), [standby]);
+    await press(page, "Restart all in turn …");
+    assert.deepEqual(await restarted("Restart all databases"), ["n1", "n2", "n3"]);
+});
+
+test("a backup is held, released and deleted", async (t) => {
+    await settled();
+    await trine("backup", "--name", "kept");
+    const { page } = await openPrimary(t, "backups");
+    const [panel, row] = [panelOf(page), page.getByRole("row", { name: /^kept .*named/ })];
+    const listed = async () => JSON.parse(await trine("backup", "list", "--json"));
+    await press(row, "Hold …");
+    await panel.getByLabel("Name of the hold").fill("audit");
+    await panel.getByLabel(/^Days/).fill("a month");
+    await press(panel, "Hold kept");
+    await panel.getByText("must be a whole number").waitFor();
+    await panel.getByLabel(/^Days/).fill("30");
+    await press(panel, "Hold kept");
+    await closeAfter(page, "audit holds kept.");
+    await row.getByText("held by audit").waitFor();
+    const [hold] = (await listed()).holds;
+    assert.equal(Math.round((hold.expires_ms - Date.now()) / 86_400_000), 30);
+
+    await press(page, "Hold everything …");
+    await panel.getByLabel("Name of the hold").fill("incident");
+    await press(panel, "Hold everything");
+    await closeAfter(page, "incident holds everything.");
+    await page.getByRole("row", { name: /^incident everything/ }).waitFor();
+
+    const confirmed = async (from, verb, name, result) => {
+        await press(from, `${verb} …`);
+        assert.ok(await panel.getByRole("button", { name: `${verb} ${name}`, exact: true }).isDisabled());
+        await panel.getByLabel(/to confirm$/).fill(name);
+        await press(panel, `${verb} ${name}`);
+        await closeAfter(page, `${name} is ${result}.`);
+        await from.waitFor({ state: "detached" });
+    };
+    for (const name of ["audit", "incident"])
+        await confirmed(page.getByRole("row", { name: RegExp(`^${name} `) }), "Release", name, "released");
+    await confirmed(row, "Delete", "kept", "deleted");
+    const { holds, backups } = await listed();
+    assert.deepEqual([holds, backups.filter(({ name }) => name === "kept")], [[], []]);
+});
+
+test("a cleared time leaves no command to restore", async (t) => {
+    const { page } = await openPrimary(t, "backups");
+    await page.getByRole("button", { name: /^Choose \d/ }).first().click();
+    const commands = page.locator(".plan .command");
+    await commands.first().waitFor();
+    await page.getByLabel("Time", { exact: true }).fill("");
+    await page.getByLabel("Time", { exact: true }).blur();
+    assert.equal(await commands.count(), 0);
+    await press(page, "Choose the latest state");
+    await commands.getByText("--to latest").first().waitFor();
+});
+
+test("a database is created with a locale, and its password is shown once", async (t) => {
+    const { page } = await openPrimary(t, "settings");
+    const panel = panelOf(page);
+    await press(page, "Create a database …");
+    await panel.getByLabel("Name").fill("shop");
+    await panel.getByLabel("Locale").fill("C");
+    await press(panel, "Create a database");
+    await panel.getByText("shop is created.").waitFor();
+    const [password, uri] = await panel.locator(".command code").allInnerTexts();
+    const query = "select current_user, datcollate from pg_database where datname = current_database()";
+    assert.equal(execFileSync("psql", ["-XAt", "-c", query, uri], { encoding: "utf8" }), "shop|C\n");
+    await page.keyboard.press("Escape");
+    await page.getByRole("row", { name: "shop shop" }).waitFor();
+    assert.ok(!`${page.url()} ${await page.content()}`.includes(password));
+});
+
+test("a drill's pauses stand at their steps, and the drill is missing while its node is", async (t) => {
+    const { page, primary: node, cluster } = await openPrimary(t, "drills?act=start_drill&primary=1");
+    await panelOf(page).getByLabel(/to confirm$/).fill(cluster);
+    await press(panelOf(page), "Start the drill with the primary");
+    await press(panelOf(page), "Watch the drill");
+    await headline(page, "A drill is under way.");
+    await headline(page, /^The last drill/);
+    const { report } = (await read("/v1/drills", node)).at(-1);
+    const steps = await page.getByRole("article").first().getByRole("listitem").allInnerTexts();
+    const paused = steps.filter((text) => text.includes("Writes paused"));
+    assert.equal(paused.length, 3);
+    for (const [index, { what, pause_s }] of report.steps.entries()) {
+        assert.ok(paused[index].startsWith(what.split(",")[0]), paused[index]);
+        const [, number, unit] = /paused for ([\d.]+) (m?s)/.exec(paused[index]);
+        assert.ok(Math.abs(number / (unit === "s" ? 1 : 1000) - pause_s) <= 0.05 * pause_s, paused[index]);
+    }
+
+    await page.route("**/v1/drills", (route) => route.abort());
+    await page.reload();
+    await headline(page, "The drills can't be read.");
+
+    await settled();
+    const { page: other } = await open(t, { real: consoleOf(node === "n1" ? "n2" : "n1"), place: "drills" });
+    t.after(() => trine("local", "start-node", node));
+    await trine("local", "kill-node", node);
+    await headline(other, `The drills of ${node} are missing.`);
+});
+
+test("doctor's notes are counted, and its result ends with a node", async (t) => {
+    const { page, primary, standby } = await openPrimary(t);
+    await sql(primary, "create unlogged table cache (id int primary key)");
+    await visit(page, "doctor");
+    await page.getByRole("heading", { level: 2, name: /unlogged/ }).waitFor();
+    await headline(page, /^Doctor has found .*\d notes?\.$/);
+    assert.equal(await page.locator(".headline.good").count(), 0);
+    await page.getByText(/examined on .*\d\d:\d\d:\d\d/).waitFor();
+    t.after(() => trine("local", "start-node", standby));
+    await trine("local", "kill-node", standby);
+    await headline(page, "The cluster has changed since this examination.");
+});
+
+test("two nodes are dead", async (t) => {
+    const { primary, standby, sync } = await settled();
+    const dead = [primary, sync.standbys[1]];
+    const { page, problems } = await open(t, { real: consoleOf(standby) });
+    const start = () => Promise.all(dead.map((node) => trine("local", "start-node", node)));
+    t.after(start);
+    const killedAt = Date.now();
+    for (const node of dead) await trine("local", "kill-node", node);
+
+    await t.test("each page has the verdict, and none gives an all-clear", async () => {
+        await page.locator(".headline.bad").getByText(/Writes stopped \d\d s ago/).waitFor();
+        assert.equal(await page.getByRole("button", { name: /^Open the page/ }).count(), 0);
+        for (const place of PAGES.slice(1)) {
+            await visit(page, place);
+            const { verdict } = await read("/v1/status", standby);
+            await page.locator(".notices .bad").getByText(verdict.headline).waitFor();
+            assert.equal(await page.locator(".headline.good").count(), 0, place);
+            const text = await page.locator(".headline").innerText();
+            assert.doesNotMatch(text, /nothing to do|nothing .*needs you|Commits happen/i, place);
+        }
+    });
+
+    await t.test("the outage has one duration, which is the one that clients saw", async () => {
+        const leastS = (Date.now() - killedAt) / 1000 - 3;
+        await start();
+        await settled();
+        await visit(page, "timeline");
+        const card = page.getByRole("article").first();
+        const [, pause] = /paused for (.*)/.exec(await card.getByText(/writes paused for/).innerText());
+        const { from_ms, to_ms } = (await read("/v1/availability", standby)).outages.at(-1);
+        const seconds = (to_ms - from_ms) / 1000;
+        assert.ok(seconds >= leastS, `${seconds} s`);
+        assert.equal(pause, seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`);
+        await visit(page, "overview");
+        await page.locator(".latest").getByText(`writes paused for ${pause}`).waitFor();
+        assert.match(await page.locator(".figure").innerText(), /^\d\d?(\.\d+)? %$/);
+    });
+    assert.deepEqual(problems, []);
 });
 
 test("a node is added, gets the command for its machine, and is removed", async (t) => {

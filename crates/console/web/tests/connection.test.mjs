@@ -40,7 +40,7 @@ test("a request is followed across the death of the node that accepted it", asyn
         server.kill("127.0.0.1");
     };
     await panel.getByRole("button", { name: "Switch over" }).click();
-    await page.getByText("n1 no longer answers.").waitFor();
+    await page.getByText("The connection to n1 was lost.").waitFor();
     await panel.getByText("Done: switchover.").waitFor();
 });
 

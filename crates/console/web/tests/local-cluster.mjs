@@ -1,7 +1,7 @@
 // The real cluster that scripts/build/console.sh has started.
 
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
+import { execFile, spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { setTimeout } from "node:timers/promises";
 import { promisify } from "node:util";
@@ -26,6 +26,21 @@ export const trine = async (...args) =>
 /** Runs a command of trine as a person would after copying it, and returns what it prints. */
 export const shell = async (command) =>
     (await promisify(execFile)("sh", ["-c", command.replace(/^trine/, '"$$TRINE_BIN"')])).stdout;
+
+/** Runs SQL as the superuser on a node, and returns the rows. */
+export async function sql(node, text) {
+    const command = ["sql", "--dir", `${DIR}/${node}`, "--", "-At", "-d", "app", "-c", text];
+    return (await promisify(execFile)(TRINE_BIN, command)).stdout.trim();
+}
+
+/** Opens a client's session, which stays open after its statements until the test ends. */
+export function connect(t, uri, program, statements) {
+    const env = { ...process.env, PGAPPNAME: program };
+    const client = spawn("psql", ["-XAt", uri], { env, stdio: ["pipe", "pipe", "ignore"] });
+    t.after(() => client.kill());
+    client.stdin.write(`${statements}\n`);
+    return client;
+}
 
 /** Reads a path of a node's API. */
 export async function read(path, node = "n1") {

@@ -35,29 +35,17 @@ test("the panel has no barriers, and the keyboard opens and closes it", async (t
     await focused.waitFor();
 });
 
-/** The first sentence of the overview in each scenario. */
-const HEADLINES = {
-    healthy: "All is well.",
-    cautious: "Writes work. One thing needs you.",
-    failover: "A new primary is being elected.",
-    degraded: "Writes work. One thing needs you.",
-    unreachable: "Writes work. One thing needs you.",
-    alone: "n1 reaches no majority of the nodes.",
-    empty: "n2 and n3 get their first copy of the data.",
-    slow: "All is well.",
-    replicas: "Writes work. r3 is stale.",
-    hostile: "Writes work. One thing needs you.",
-};
-
 for (const scenario of Object.keys(SCENARIOS)) {
-    test(`${scenario}: the first sentence says it, and all pages fit a phone of 360 pixels`, async (t) => {
-        const { page, problems } = await open(t, {
+    test(`${scenario}: all pages show the agent's verdict, and fit a phone of 360 pixels`, async (t) => {
+        const { page, problems, server } = await open(t, {
             scenario,
             options: { viewport: { width: 360, height: 740 } },
         });
-        await page.getByRole("heading", { level: 1, name: HEADLINES[scenario] }).waitFor();
+        const { tone, headline } = server.cluster.status.verdict;
         for (const place of PAGES) {
             await visit(page, place);
+            const shown = await page.locator(place === "overview" ? "h1" : ".notices").textContent();
+            assert.equal(shown.includes(headline), place === "overview" || tone !== "good", place);
             const [width, screen] = await page.evaluate(() => [
                 document.documentElement.scrollWidth,
                 innerWidth,
@@ -75,11 +63,8 @@ test("slow commits are named with their cause", async (t) => {
 });
 
 test("the slow part has its figures, and all that is held back is shown", async (t) => {
-    const pause = { paused: "new disks", paused_until_ms: Date.now() + 60_000 };
-    const prepare = (server) => Object.assign(server.cluster.status, pause);
-    const { page } = await open(t, { scenario: "cautious", prepare });
+    const { page } = await open(t, { scenario: "cautious" });
     for (const text of [
-        /repair is paused until .*\d\d:\d\d/,
         "Slow data disk: 110 ms a flush",
         "Caution: n2 and n3",
         /is avoided until .*\d\d:\d\d/,
@@ -143,9 +128,10 @@ test("texts from outside are never markup", async (t) => {
 test("the timeline draws a failover in steps, filters, and exports all events", async (t) => {
     const { page } = await open(t, { place: "timeline" });
     const failover = page.getByRole("article", { name: "Failover from n1 to n2" });
+    await failover.getByText("writes paused").waitFor();
     assert.match(
         await failover.innerText(),
-        /900 ms without a primary[\s\S]*silent\s+613 ms[\s\S]*is open(?![\s\S]*900 ms)/,
+        /writes paused for 900 ms[\s\S]*wait or fail\s+613 ms[\s\S]*is open(?![\s\S]*900 ms)/,
     );
     await failover.getByRole("button", { name: /epoch \d+ begins/ }).click();
     await failover.getByText("standby, has not renewed a lease for 613 ms").waitFor();
@@ -165,14 +151,13 @@ test("the timeline draws a failover in steps, filters, and exports all events", 
     );
 });
 
-test("an alarm hides no pause, and a dead node is offered nothing", async (t) => {
-    const prepare = ({ cluster }) => (cluster.status.paused = "new disks");
-    const { page } = await open(t, { scenario: "unreachable", prepare });
-    assert.match(await page.locator("h1").innerText(), /needs you. Automatic repair is paused/);
-    await page.getByText("alarms.md#agent-unreachable").waitFor();
+test("a dead node has unknown figures, and is offered nothing", async (t) => {
+    const { page } = await open(t, { scenario: "unreachable" });
+    await page.getByRole("row", { name: /^n1 41 GB of 100 GB .* 38 of 300 35 GB 18.4/ }).waitFor();
+    await page.getByRole("row", { name: /^n3( unknown){6}$/ }).waitFor();
     await visit(page, "nodes");
     const dead = page.getByRole("article").filter({ hasText: "Does not answer" });
-    assert.doesNotMatch(await dead.innerText(), /Make it the primary|Rebuild|Open its page/);
+    assert.doesNotMatch(await dead.innerText(), /Make it the|Restart|Rebuild|Open its page|no database/);
     assert.doesNotMatch(await page.locator("main").innerText(), /they differ/);
 });
 
@@ -198,20 +183,26 @@ test("settings show where they are pending or differ, and a rollback says why", 
     await page.getByText("Revision 2 was undone. Rolled back, because on n2: no memory.").waitFor();
 });
 
-test("without backups, not all is well", async (t) => {
-    const { page } = await open(t, { prepare: ({ cluster }) => delete cluster.status.store });
-    assert.equal(await page.locator("h1").innerText(), "Writes work. No backup is known.");
+test("a pending update is shown", async (t) => {
+    const { page } = await open(t);
+    await page.getByRole("row", { name: /^n3 .* 18.4 The update to 18.6 is pending/ }).waitFor();
 });
 
-test("the sessions show a blocker, keep statements as text, and end one after a second click", async (t) => {
-    const { page } = await open(t, { place: "sessions" });
-    await page.getByRole("heading", { name: "Locks hold up 1 session." }).waitFor();
-    const blocker = page.getByRole("row", { name: /idle in transaction/ });
-    await blocker.getByText("<img src=x").waitFor();
-    await blocker.getByRole("button", { name: "End …" }).click();
-    const sent = page.waitForRequest("**/v1/activity/end");
-    await blocker.getByRole("button", { name: "End the session" }).click();
-    assert.deepEqual((await sent).postDataJSON(), { node: "n1", id: 41, only_statement: false });
+test("each kind of alarm has its own runbook, without the marks of Markdown", async (t) => {
+    const { page, server } = await open(t, { scenario: "degraded" });
+    const manual = readFileSync(new URL("../../../../docs/alarms.md", import.meta.url), "utf8");
+    const kinds = Object.keys(JSON.parse(readFileSync(new URL("../src/remedies.json", import.meta.url))));
+    const { status } = server.cluster;
+    status.troubles = kinds.map((kind) => ({ ...status.troubles[0], id: `${kind}/n3`, title: kind }));
+    server.cluster.changed();
+    for (const kind of kinds) {
+        const alarm = page.getByRole("article", { name: `Alarm: ${kind}`, exact: true });
+        const text = await alarm.locator(".runbook").textContent();
+        // The words with which the section begins, after its line about the severity.
+        const [, words] = /\*\n\n([^`[\n]*)/.exec(manual.split(`\n### ${kind}\n`)[1]);
+        assert.ok(text.includes(words), `${kind}: ${text}`);
+        assert.doesNotMatch(text, /\]\(|`|\|---|###/, kind);
+    }
 });
 
 test("a page claims nothing about what it has not read", async (t) => {

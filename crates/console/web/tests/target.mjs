@@ -9,7 +9,8 @@ import { launch, logIn } from "./browser.mjs";
 /** How long the page may take to show something. An alarm needs a minute, and the machine may be busy. */
 export const PATIENCE_MS = 180_000;
 
-export const PAGES = "overview timeline performance sessions nodes backups drills settings".split(" ");
+export const PAGES =
+    "overview timeline performance sessions logs nodes backups drills doctor settings".split(" ");
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
@@ -27,6 +28,10 @@ export async function open(
     const server = real ?? (await new FakeServer({ scenario }).start());
     prepare?.(server);
     const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options });
+    // A real node serves the console that it was compiled with. This tries another one without compiling.
+    const dist = real && process.env.CONSOLE_DIST;
+    for (const file of dist ? ["app.js", "app.css"] : [])
+        await context.route(`**/assets/${file}`, (route) => route.fulfill({ path: `${dist}/${file}` }));
     const page = await context.newPage();
     context.setDefaultTimeout(real ? PATIENCE_MS : PATIENCE_MS / 3);
     const problems = [];

@@ -63,6 +63,38 @@ export function Fields({ draft, known, reason, setReason }: Props) {
     );
 }
 
+interface FieldProps {
+    label: string;
+    value: string;
+    choices?: string[];
+    isOptional?: boolean;
+    onInput: (text: string) => void;
+}
+
+export function Field({ label, value, choices = [], isOptional, onInput }: FieldProps) {
+    return (
+        <label class="field">
+            <span>{label}</span>
+            {choices.length > 0 ? (
+                <select required value={value} onChange={(event) => onInput(event.currentTarget.value)}>
+                    {choices.map((choice) => (
+                        <option key={choice}>{choice}</option>
+                    ))}
+                </select>
+            ) : (
+                <input
+                    required={!isOptional}
+                    value={value}
+                    onInput={(event) => onInput(event.currentTarget.value)}
+                    autocomplete="off"
+                    autocapitalize="off"
+                    spellcheck={false}
+                />
+            )}
+        </label>
+    );
+}
+
 function NodeSelect({
     label,
     any,

@@ -35,8 +35,8 @@ interface Result {
 }
 
 export function Outcome({ draft, sent, answer, isSending, retry }: Props) {
-    const result = judge(draft, sent, answer, isSending);
     const happened = events.value.filter((event) => event.number > sent.event);
+    const result = judge(draft, sent, answer, isSending, happened);
     return (
         <div class="outcome">
             <p class={`note ${result.tone}`} role="status">
@@ -59,7 +59,7 @@ export function Outcome({ draft, sent, answer, isSending, retry }: Props) {
                 <button type="button" class="button" onClick={closeAction}>
                     {result.isOver ? "Close" : "Close, it goes on"}
                 </button>
-                {draft.act === "start_drill" && answer && (
+                {draft.act === "start_drill" && result.tone === "good" && (
                     <button type="button" class="button main" onClick={() => goTo(hrefOf("drills"))}>
                         Watch the drill
                     </button>
@@ -76,7 +76,13 @@ export function Outcome({ draft, sent, answer, isSending, retry }: Props) {
 
 const sinceSent = (event: EventView, sent: Sent) => Math.max(0, Date.parse(event.time) - sent.atMs);
 
-function judge(draft: Draft, sent: Sent, answer: Accepted | null, isSending: boolean): Result {
+function judge(
+    draft: Draft,
+    sent: Sent,
+    answer: Accepted | null,
+    isSending: boolean,
+    happened: EventView[],
+): Result {
     const known = status.value;
     const elapsed = Math.max(0, now.value - sent.atMs);
     const action = ACTION_TABLE[draft.act];
@@ -85,14 +91,16 @@ function judge(draft: Draft, sent: Sent, answer: Accepted | null, isSending: boo
         answer ? r.number === answer.request : r.number > sent.request && r.what.startsWith(draft.act),
     );
     if (mine) return judgeRequest(mine, elapsed);
-    if (answer && !answer.request)
+    const isShown = !isSending && known && action.isDone?.(draft, known, happened);
+    if ((answer && !answer.request) || isShown)
         return {
             tone: "good",
             text: draft.act === "start_drill" ? "The drill has begun." : "Done.",
             isOver: true,
         };
-    if (known && action.isDone?.(draft, known)) return { tone: "good", text: "Done.", isOver: true };
-    const isLost = !answer && !isSending && connection.value.state === "live" && elapsed > LOST_AFTER_MS;
+    // After a reload, the events come later than the status.
+    const isCurrent = connection.value.state === "live" && events.value.length > 0;
+    const isLost = !answer && !isSending && isCurrent && elapsed > LOST_AFTER_MS;
     if (isLost) {
         return {
             tone: "bad",
@@ -109,10 +117,13 @@ function judge(draft: Draft, sent: Sent, answer: Accepted | null, isSending: boo
 function judgeRequest(mine: RequestStatus, elapsed: number): Result {
     if (mine.state === "done") return { tone: "good", text: `Done: ${mine.what}.`, isOver: true };
     if (mine.state === "failed") {
+        // An election never takes a node that lacks commits, even if a person has asked for it.
+        const [, winner, why] = /^(\S+) is the primary: (.+)/.exec(mine.message) ?? [];
+        if (why) return { tone: "warn", text: `${winner} took over instead.`, todo: `${why}.`, isOver: true };
         return {
             tone: "bad",
             text: `Not done: ${mine.message || mine.what}.`,
-            todo: "The cluster is as it was before. Solve what the message names, then try again.",
+            todo: "Solve what the message names, then try again.",
             isOver: true,
         };
     }

@@ -6,9 +6,9 @@ import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiFailure, api, nodeNow } from "../api/client";
 import type { Accepted, Preview, Status } from "../api/types";
 import { LoginForm } from "../pages/login";
-import { status } from "../state/cluster";
+import { now, status } from "../state/cluster";
 import { access, lackOf } from "../state/session";
-import { Command } from "../ui/parts";
+import { Command, Note } from "../ui/parts";
 import { Shape } from "../ui/shape";
 import { closeAction, draft, markSent, sent, unmarkSent } from "./draft";
 import { Fields } from "./fields";
@@ -123,11 +123,13 @@ function Steps({ open, known }: { open: Draft; known: Status }) {
 
     const shown = preview instanceof ApiFailure ? null : preview;
     const isConfirmed = !shown?.confirm || typed.trim() === shown.confirm;
+    const warning = action.warning?.(known, now.value);
     const isComplete = !action.fields.includes("reason") || reason.trim() !== "";
     return (
         <>
             <PanelHead title={shown?.title ?? action.button(chosen)} />
             <form onSubmit={send}>
+                {warning && <Note tone="warn">{warning}</Note>}
                 <Fields draft={open} known={known} reason={reason} setReason={setReason} />
                 {preview instanceof ApiFailure && <Refusal failure={preview} />}
                 {shown && <PreviewText preview={shown} />}

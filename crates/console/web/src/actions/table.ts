@@ -1,7 +1,7 @@
 // What a person can do to the cluster. The panel shows each action with its preview.
 
-import type { Request, Status } from "../api/types";
-import { quoted } from "../format";
+import type { EventView, Request, Status } from "../api/types";
+import { moment, quoted } from "../format";
 
 export const ACTIONS = [
     "switchover",
@@ -37,10 +37,10 @@ interface Action {
     command(draft: Draft): string;
     /** Whether the action interrupts clients. */
     disturbs: boolean;
-    /**
-     * Whether the status shows that the action is done. Only for actions that the cluster does not number.
-     */
-    isDone?(draft: Draft, status: Status): boolean;
+    /** Whether the status or the later events show that it is done. Only for actions without a number. */
+    isDone?(draft: Draft, status: Status, happened: EventView[]): boolean;
+    /** What the preview does not say. */
+    warning?(status: Status, now: number): string | null;
 }
 
 const to = (draft: Draft) => (draft.to ? ` to ${draft.to}` : "");
@@ -68,6 +68,10 @@ export const ACTION_TABLE: Record<ActionName, Action> = {
         command: (draft) => `trine pause --reason ${quoted(draft.reason.trim() || "…")}`,
         disturbs: false,
         isDone: (_, status) => status.paused !== null,
+        warning: ({ paused, paused_until_ms: until }, now) =>
+            paused &&
+            `Repair is already paused${until ? ` until ${moment(until, now)}` : ""}: ${paused}. Your pause ` +
+                "replaces this one with its reason, and lasts until somebody resumes.",
     },
     resume: {
         fields: [],
@@ -90,6 +94,8 @@ export const ACTION_TABLE: Record<ActionName, Action> = {
         button: (draft) => (draft.primary ? "Start the drill with the primary" : "Start the drill"),
         command: (draft) => `trine drill${draft.primary ? " --primary" : ""}${option("node", draft.node)}`,
         disturbs: true,
+        isDone: (_draft, _status, happened) =>
+            happened.some(({ text }) => /^the drill \S+ has begun/.test(text)),
     },
     acknowledge: {
         fields: [],

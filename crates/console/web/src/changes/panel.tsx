@@ -2,6 +2,7 @@
 
 import { useEffect, useState } from "preact/hooks";
 
+import { Field } from "../actions/fields";
 import { Confirmation, Panel, PanelHead, PreviewText } from "../actions/panel";
 import { Refusal } from "../actions/refusal";
 import type { ApiFailure } from "../api/client";
@@ -10,7 +11,7 @@ import { sentence } from "../format";
 import { changeQuery } from "../state/route";
 import { Command, Facts, Note, Prose } from "../ui/parts";
 import { RolloutProgress } from "./progress";
-import { EFFECTS, plain, settings } from "./settings";
+import { EFFECTS, edited, plain, settings } from "./settings";
 import { CHANGES, type Entries, type Kind, type Plan, change, closeChange } from "./table";
 
 export function ChangePanel() {
@@ -35,6 +36,7 @@ function Steps({ kind, of, revision }: { kind: Kind; of: string; revision: numbe
     // A value with a hidden credential must not be sent back.
     const value = setting?.value?.includes("…") ? "" : (plain(setting?.value) ?? "");
     const entries: Entries = { of: subject, value, zone: "", address: "", ...entered };
+    const request = { ...entries, value: edited(entries.value, setting?.value) };
     // A dry run counts only for exactly what it was made with.
     const plan = dryRun?.entries === JSON.stringify(entries) ? dryRun.plan : undefined;
     const isPossible = plan?.preview.allowed && plan.changes?.length !== 0;
@@ -44,7 +46,7 @@ function Steps({ kind, of, revision }: { kind: Kind; of: string; revision: numbe
         setRefusal(null);
         setBusy(true);
         try {
-            const answer = await send(entries, shown);
+            const answer = await send(request, shown);
             setDryRun({ entries: JSON.stringify(entries), plan: answer });
             if (shown && answer.preview.allowed) changeQuery({ revision: String(answer.revision) });
         } catch (failure) {
@@ -106,7 +108,7 @@ function Steps({ kind, of, revision }: { kind: Kind; of: string; revision: numbe
                         >
                             {title(entries.of)}
                         </button>
-                        {command && <Command text={command(entries)} />}
+                        {command && <Command text={command(request)} />}
                     </div>
                 )}
             </form>
@@ -126,37 +128,6 @@ function About({ setting }: { setting: SettingView }) {
                 ]}
             />
         </>
-    );
-}
-
-interface FieldProps {
-    label: string;
-    value: string;
-    choices: string[];
-    onInput: (text: string) => void;
-}
-
-function Field({ label, value, choices, onInput }: FieldProps) {
-    return (
-        <label class="field">
-            <span>{label}</span>
-            {choices.length > 0 ? (
-                <select required value={value} onChange={(event) => onInput(event.currentTarget.value)}>
-                    {choices.map((choice) => (
-                        <option key={choice}>{choice}</option>
-                    ))}
-                </select>
-            ) : (
-                <input
-                    required
-                    value={value}
-                    onInput={(event) => onInput(event.currentTarget.value)}
-                    autocomplete="off"
-                    autocapitalize="off"
-                    spellcheck={false}
-                />
-            )}
-        </label>
     );
 }
 

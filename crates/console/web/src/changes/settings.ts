@@ -18,5 +18,18 @@ export const EFFECTS: Record<SettingEffect, string> = {
     fixed: "can't change",
 };
 
-/** A value of TOML as people type it. */
-export const plain = (value?: string | null) => value?.replace(/^"([^"\\]+)"$/, "$1");
+/** A value of TOML as people type it. A text that is empty or has several lines keeps its quotes. */
+export function plain(value?: string | null): string | null | undefined {
+    const [, quote, text] = /^('{3}|"{3}|'|"(?!"))(.+)\1$/.exec(value ?? "") ?? [];
+    if (!text || quote?.startsWith("'")) return text ?? value;
+    return /\\[^"\\]/.test(text.replaceAll("\\\\", "")) ? value : text.replace(/\\(.)/g, "$1");
+}
+
+/**
+ * What to send for an edited value. The cluster takes the quotes off a text such as `"$user"`. They have to
+ * stay if the field has shown quotes as a part of the value.
+ */
+export function edited(text: string, before?: string | null): string {
+    const hadQuotes = plain(before) !== before && /["']/.test(plain(before) ?? "");
+    return hadQuotes && /^("[^"]+"|'[^']+')$/.test(text.trim()) ? JSON.stringify(text.trim()) : text;
+}

@@ -11,7 +11,7 @@ import type {
     SettingsPlan,
     SettingsRequest,
 } from "../api/types";
-import { quoted } from "../format";
+import { word } from "../format";
 import { changeQuery, place } from "../state/route";
 
 const KINDS = ["set", "unset", "revert", "add", "replace", "remove"] as const;
@@ -44,7 +44,6 @@ const settings = (request: SettingsRequest, shown?: Plan) =>
     });
 const members = (change: MemberChange, shown?: Plan) =>
     api<MembersAnswer>("/v1/members", { body: { change, dry_run: !shown } });
-const word = (text: string) => (/^[\w.=-]+$/.test(text) ? text : quoted(text));
 
 export const CHANGES: Record<Kind, Change> = {
     set: {

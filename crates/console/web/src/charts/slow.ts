@@ -49,7 +49,7 @@ export function judgeCommits(measured: Measured): Verdict | null {
         return {
             tone: "good",
             headline: `Commits take about ${ms(whole.recent)}.`,
-            todo: "That is as usual. There is nothing to do.",
+            todo: "That is as usual.",
         };
     }
     return {
@@ -69,7 +69,7 @@ export function judgeProbes({ times, metrics }: Measured): Verdict | null {
         headline: `From here, a ${probe.name} take about ${ms(probe.recent)}.`,
         todo: isSlow
             ? `They usually take ${ms(probe.usual)}. The primary's page shows where the time goes.`
-            : "That is as usual. There is nothing to do.",
+            : "That is as usual.",
     };
 }
 

@@ -1,28 +1,29 @@
 // Drills: start one, watch it, read its report.
 
-import { useEffect, useState } from "preact/hooks";
-
 import { openAction } from "../actions/draft";
-import { api } from "../api/client";
-import type { DrillReport, DrillStatus, DrillStepResult, DrillStepStatus } from "../api/types";
-import { count, duration, moment } from "../format";
+import type { DrillReport, DrillStatus, DrillStepStatus } from "../api/types";
+import { useReading } from "../api/use-reading";
+import { count, duration, list, moment, sentence } from "../format";
 import { now, status } from "../state/cluster";
 import { Control } from "../ui/control";
 import { Headline } from "../ui/parts";
 import { Shape } from "../ui/shape";
-import type { Tone, Verdict } from "../verdict";
+import { type Tone, type Verdict, verdict } from "../verdict";
 
 /** After this time, the last drill says little about the cluster of today. */
 const OLD_MS = 90 * 86_400_000;
 
 export function DrillsPage() {
-    const drills = useDrills();
-    if (!drills)
-        return <Headline tone="unknown" headline="Reading the drills." todo="This takes a moment." />;
+    // A drill begins and ends with events.
+    const [found, failure] = useReading<DrillStatus[]>("/v1/drills", 2000, String(status.value?.last_event));
+    const drills = [...(found ?? [])].sort((a, b) => b.started_ms - a.started_ms);
+    const unread = failure
+        ? verdict("unknown", "The drills can't be read.", sentence(failure.message))
+        : !found && verdict("unknown", "Reading the drills.", "This takes a moment.");
     const isRunning = drills.some((drill) => drill.state === "running");
     return (
         <>
-            <Headline {...judgeDrills(drills)} />
+            <Headline {...(unread || judgeDrills(drills))} />
             <div class="row controls">
                 <Control
                     class="button main"
@@ -43,31 +44,17 @@ export function DrillsPage() {
     );
 }
 
-/** The drills, newest first. `null`: they are not loaded yet. */
-function useDrills(): DrillStatus[] | null {
-    const [drills, setDrills] = useState<DrillStatus[] | null>(null);
-    const isRunning = drills?.some((drill) => drill.state === "running") ?? false;
-    // A drill begins and ends with events.
-    const latest = status.value?.last_event;
-    useEffect(() => {
-        const load = () =>
-            api<DrillStatus[]>("/v1/drills").then(
-                (found) => setDrills([...found].sort((a, b) => b.started_ms - a.started_ms)),
-                () => {},
-            );
-        void load();
-        const timer = setInterval(load, isRunning ? 1000 : 5000);
-        return () => clearInterval(timer);
-    }, [isRunning, latest]);
-    return drills;
-}
-
 function longestPause(report: DrillReport | null): number {
     return Math.max(0, ...(report?.steps ?? []).map((step) => step.pause_s * 1000));
 }
 
 function judgeDrills(drills: DrillStatus[]): Verdict {
     const last = drills[0];
+    const silent = (status.value?.nodes ?? []).filter(({ state }) => state === "unreachable");
+    if (silent.length > 0 && last?.state !== "running") {
+        const headline = `The drills of ${list(silent.map(({ name }) => name))} are missing.`;
+        return verdict("unknown", headline, "A drill is known only to the node that ran it.");
+    }
     if (!last) {
         return {
             tone: "unknown",
@@ -122,14 +109,14 @@ function DrillCard({ drill }: { drill: DrillStatus }) {
                 </p>
             </div>
             <ol class="drill-steps">
-                {drill.steps.map((step, index) => (
+                {drill.steps.map((step) => (
                     <li key={step.text}>
                         <Shape tone={step.ok === null ? tone : step.ok ? "good" : "bad"} />
                         <span>
                             {step.text}
                             {step.ok === false && ": missed"}
                         </span>
-                        <Pause step={step} result={drill.report?.steps?.[index]} />
+                        <Pause step={step} report={drill.report} />
                     </li>
                 ))}
             </ol>
@@ -150,9 +137,11 @@ function DrillCard({ drill }: { drill: DrillStatus }) {
 }
 
 /** What the clients noticed of a step, beside the longest acceptable pause. */
-function Pause({ step, result }: { step: DrillStepStatus; result: DrillStepResult | undefined }) {
-    const repaired = step.ms === null ? "" : `Healthy again after ${duration(step.ms)}.`;
-    if (!result) return <p class="quiet number">{repaired}</p>;
+function Pause({ step, report }: { step: DrillStepStatus; report: DrillReport | null }) {
+    // Only the steps that disturb the cluster have a result. Its name may go on with the new primary.
+    const result = report?.steps.find(({ what }) => `${what}, `.startsWith(`${step.text}, `));
+    if (!result) return <p class="quiet number">{step.ms !== null && `Took ${duration(step.ms)}.`}</p>;
+    const repaired = result.repaired_s && `Healthy again after ${duration(result.repaired_s * 1000)}.`;
     const { pause_s, aim_s } = result;
     return (
         <div class={`pause ${pause_s > aim_s ? "missed" : ""}`}>

@@ -1,8 +1,10 @@
 // The login with the token.
 
+import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
-import { findAccess, logIn, loginReason, session } from "../state/session";
+import { access, findAccess, lackOf, logIn, loginReason, session } from "../state/session";
+import { Headline } from "../ui/parts";
 import { Shape } from "../ui/shape";
 
 export function LoginPage() {
@@ -12,6 +14,24 @@ export function LoginPage() {
             <h1>{cluster ? `Log in to ${cluster}` : "Log in"}</h1>
             <LoginForm />
         </main>
+    );
+}
+
+/** A page that only some may see. The others get this headline, and the form. */
+export function AfterLogin(props: {
+    needs?: "admin";
+    headline: string;
+    todo: string;
+    children: ComponentChildren;
+}) {
+    if (access.value === "user" && !(props.needs && lackOf(props.needs))) return <>{props.children}</>;
+    return (
+        <>
+            <Headline tone="unknown" headline={props.headline} todo={props.todo} />
+            <div class="columns">
+                <LoginForm />
+            </div>
+        </>
     );
 }
 

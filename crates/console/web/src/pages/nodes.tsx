@@ -3,7 +3,10 @@
 import type { ComponentChildren } from "preact";
 
 import { openAction } from "../actions/draft";
-import type { NodeStatus, Status } from "../api/types";
+import { openTask } from "../actions/task";
+import { api } from "../api/client";
+import type { NodeStatus, RolloutStatus, Status } from "../api/types";
+import { RolloutProgress } from "../changes/progress";
 import { openChange } from "../changes/table";
 import { bytes, count, duration, list } from "../format";
 import { speedLines } from "../speed";
@@ -11,10 +14,10 @@ import { status } from "../state/cluster";
 import { consoleOf, visit } from "../state/successor";
 import { Control } from "../ui/control";
 import { Bars, Headline, Section } from "../ui/parts";
-import { stateOf, zoneOf } from "../ui/node-state";
+import { roleOf, stateOf, zoneOf } from "../ui/node-state";
 import { Shape } from "../ui/shape";
 import { type Verdict, verdict } from "../verdict";
-import { Replicas, judgeReplicas } from "./replicas";
+import { Replicas, replicaProblem } from "./replicas";
 
 export function NodesPage() {
     const known = status.value;
@@ -26,6 +29,7 @@ export function NodesPage() {
                 <Control needs="admin" onClick={() => openChange("add")}>
                     Add a node …
                 </Control>
+                <Control onClick={() => restart(null, known)}>Restart all in turn …</Control>
             </div>
             <div class="nodes">
                 {known.nodes.map((node) => (
@@ -38,26 +42,47 @@ export function NodesPage() {
     );
 }
 
+function restart(node: string | null, { primary }: Status): void {
+    const switchover = `${primary} is the primary, so its restart is a switchover.`;
+    const order = node ? "" : "The databases restart one after the other. ";
+    openTask({
+        title: node ? `Restart the database of ${node}` : "Restart all databases",
+        needs: "operator",
+        text:
+            node && node !== primary
+                ? `The sessions on ${node} end. The primary goes on taking writes.`
+                : `${order}${switchover} Writes pause briefly, and sessions that can't move end.`,
+        command: () => `trine restart ${node ?? "--all"}`,
+        send: async () => {
+            const { revision } = await api<RolloutStatus>("/v1/restart", { body: { node } });
+            return <RolloutProgress revision={revision} isRestart />;
+        },
+    });
+}
+
 const versionsDiffer = (known: Status) => new Set(known.nodes.flatMap((n) => n.agent_version ?? [])).size > 1;
 
 function judgeNodes(known: Status): Verdict {
     const away = known.nodes.filter((n) => ["unreachable", "failed", "stopped", "fenced"].includes(n.state));
     const busy = known.nodes.filter((n) => n.state !== "running" && !away.includes(n));
     if (away.length > 0) {
-        const names = list(away.map((n) => n.name));
-        return {
-            tone: away.length > 1 ? "bad" : "warn",
-            headline: `${names} ${away.length === 1 ? "does" : "do"} not run.`,
-            todo: "See whether the machine runs and has a network. Then start its agent.",
-        };
+        const silent = away.filter((n) => n.state === "unreachable");
+        const [named, what] = silent.length > 0 ? [silent, "answer"] : [away, "run"];
+        return verdict(
+            away.length > 1 ? "bad" : "warn",
+            `${list(named.map((n) => n.name))} ${named.length === 1 ? "does" : "do"} not ${what}.`,
+            silent.length > 0
+                ? "See whether the machine runs and has a network. Then start its agent."
+                : "The node's card and its logs say why.",
+        );
     }
-    const other = judgeSpeed(known) ?? judgeReplicas(known);
+    const other = judgeSpeed(known) ?? replicaProblem(known);
     if (other) return other;
     if (busy.length > 0) {
         return {
             tone: "busy",
-            headline: `${list(busy.map((n) => n.name))} will be ready soon.`,
-            todo: "The cluster does this by itself. There is nothing to do.",
+            headline: `${list(busy.map((n) => n.name))} ${busy.length === 1 ? "is" : "are"} not ready yet.`,
+            todo: "The node's card says what it is doing.",
         };
     }
     if (versionsDiffer(known)) {
@@ -70,7 +95,7 @@ function judgeNodes(known: Status): Verdict {
     return {
         tone: "good",
         headline: "All nodes run.",
-        todo: `${count(known.nodes.length, "node")}, the same version. There is nothing to do.`,
+        todo: `${count(known.nodes.length, "node")}, with the same version of trine.`,
     };
 }
 
@@ -91,14 +116,14 @@ function Node({ node, known }: { node: NodeStatus; known: Status }) {
     const { guard_pid, database_pid } = node;
     const { writer, reader, instance = 0 } = node.sessions;
     const rows: [string, ComponentChildren][] = [
-        ["Role", isPrimary ? "primary" : node.role === "standby" ? "standby" : "no database"],
+        ["Role", answers ? roleOf(node).toLowerCase() : "unknown"],
         ["Lag", isPrimary ? "" : lag(node)],
         ["Sync rule", isPrimary ? "" : node.sync ? "acknowledges commits" : "not in it"],
         ["Elections", `${node.voter ? "has a vote" : "has no vote"}, priority ${node.priority}`],
         ["Speed", node.speed ? speedLines(node).map((line) => <p key={line}>{line}</p>) : null],
         ["Position", node.position && <span class="number">{node.position}</span>],
         ["Epoch of the data", node.data_epoch],
-        ["Sessions", `${writer} writer, ${reader} reader, ${instance} instance`],
+        ["Sessions", answers ? `${writer} writer, ${reader} reader, ${instance} instance` : "unknown"],
         [
             "Clients",
             node.sessions.from
@@ -143,6 +168,7 @@ function Node({ node, known }: { node: NodeStatus; known: Status }) {
                         Make it the primary …
                     </Control>
                 )}
+                {answers && <Control onClick={() => restart(node.name, known)}>Restart …</Control>}
                 {!isPrimary && answers && (
                     <Control onClick={() => openAction({ act: "rebuild", node: node.name })}>
                         Rebuild …

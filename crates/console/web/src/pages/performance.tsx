@@ -12,18 +12,22 @@ import { events, now, servedBy, status } from "../state/cluster";
 import { changeQuery, hrefOf, place } from "../state/route";
 import { visit } from "../state/successor";
 import { Choice, Headline } from "../ui/parts";
-import type { Verdict } from "../verdict";
+import { type Verdict, takesWrites, verdict } from "../verdict";
+
+/** The figures of the last minute would hide an outage that has just begun. */
+const NO_WRITES = verdict("unknown", "No new client is known to commit.", "The charts show the past.");
 
 export function PerformancePage() {
     const asked = place.value.query.get("range");
     const range: RangeName = asked === "day" || asked === "minutes" ? asked : "hour";
     const measured = useHistory(range, CHARTS);
     const marks = marksOf(measured);
+    const isWritten = !!status.value && takesWrites(status.value);
     const primary = status.value?.primary;
-    const isElsewhere = primary && primary !== servedBy.value;
+    const isElsewhere = isWritten && primary && primary !== servedBy.value;
     return (
         <>
-            <Headline {...judge(measured)}>
+            <Headline {...(isWritten ? judge(measured) : NO_WRITES)}>
                 {isElsewhere && (
                     <button type="button" class="button" onClick={() => void visit(primary)}>
                         Open the page of {primary}

@@ -14,8 +14,8 @@ const STATES: Record<string, [Tone, string]> = {
     draining: ["busy", "Is draining"],
 };
 
-/** What needs a person. `null`: nothing does. */
-export function judgeReplicas({ replicas = [], autoscaling }: Status): Verdict | null {
+/** What the table of the replicas shows to be wrong. */
+export function replicaProblem({ replicas = [], autoscaling }: Status): Verdict | null {
     const stale = replicas.filter(({ state }) => state === "stale").map(({ name }) => name);
     if (stale.length > 0) {
         return verdict(
@@ -66,7 +66,7 @@ export function Replicas({ known: { replicas = [], autoscaling } }: { known: Sta
                         "Connections",
                         "CPU",
                         "Weight",
-                        "Address",
+                        "Peer address",
                         "Started by",
                     ]}
                     rows={replicas.map((replica) => {
@@ -97,7 +97,7 @@ export function ReplicaLine({ known }: { known: Status }) {
     if (replicas.length === 0 && !autoscaling) return null;
     const serving = replicas.filter(({ state }) => state === "serving").length;
     const verb = serving === 1 ? "serves" : "serve";
-    const trouble = judgeReplicas(known);
+    const trouble = replicaProblem(known);
     return (
         <p class="state">
             <Shape tone={trouble?.tone ?? (serving < replicas.length ? "busy" : "good")} />

@@ -1,82 +1,175 @@
 // The page Sessions: what the databases of all nodes do, as in `trine top`.
 
-import { useState } from "preact/hooks";
-
+import { openTask } from "../actions/task";
 import { type ApiFailure, api } from "../api/client";
-import type { Activity, DatabaseSession, EndSessionRequest } from "../api/types";
+import type { Activity, DatabaseSession } from "../api/types";
 import { useReading } from "../api/use-reading";
 import { count, duration, list, sentence } from "../format";
-import { access, lackOf } from "../state/session";
-import { Headline, Note, Prose, Section, Table } from "../ui/parts";
+import { status } from "../state/cluster";
+import { changeQuery, hrefOf, place } from "../state/route";
+import { Control } from "../ui/control";
+import { Choice, Headline, Note, Prose, Search, Section, Table } from "../ui/parts";
 import { type Verdict, verdict } from "../verdict";
-import { LoginForm } from "./login";
+import { AfterLogin } from "./login";
 
 const PAUSE_MS = 2000;
 const MAX_SESSIONS = 100;
+const MAX_PROGRAMS = 10;
 const MAX_STATEMENTS = 10;
+/** Above this share of the limit, the connections are the first thing to say. */
+const CROWDED = 0.9;
 
-/** The buttons of a session. A second click confirms. */
-function Ending({ node, id, onDone }: { node: string; id: number; onDone: (problem: string) => void }) {
-    const [asked, setAsked] = useState<EndSessionRequest | null>(null);
-    const send = (body: EndSessionRequest) => {
-        setAsked(null);
-        api("/v1/activity/end", { body }).then(
-            () => onDone(""),
-            (failure: ApiFailure) => onDone(failure.message),
-        );
-    };
-    const button = (text: string, onClick: () => void) => (
-        <button type="button" class="button" onClick={onClick}>
-            {text}
-        </button>
-    );
-    // The row may show another session by now.
-    return asked?.node === node && asked.id === id ? (
-        <>
-            {button(asked.only_statement ? "Cancel the statement" : "End the session", () => send(asked))}{" "}
-            {button("Keep", () => setAsked(null))}
-        </>
-    ) : (
-        <>
-            {button("Cancel …", () => setAsked({ node, id, only_statement: true }))}{" "}
-            {button("End …", () => setAsked({ node, id, only_statement: false }))}
-        </>
-    );
+const FILTERS = [
+    ["", "Busy or blocking"],
+    ["all", "All"],
+] as const;
+
+interface Row extends DatabaseSession {
+    node: string;
+    /** How many sessions wait for this one's locks. */
+    blocks: number;
 }
 
-function waitOf(node: string, { blocked_by, wait }: DatabaseSession): string {
-    return blocked_by.map((id) => `${node}/${id}`).join(", ") || (wait ?? "");
+/** The sessions that hold others up come first: the table may be cut off. */
+function rowsOf(activity: Activity | null): Row[] {
+    const rows = (activity?.nodes ?? []).flatMap(({ node, sessions }) => {
+        const blockers = sessions.flatMap(({ blocked_by }) => blocked_by);
+        const blocks = (id: number) => blockers.filter((blocker) => blocker === id).length;
+        return sessions.map((session) => ({ ...session, node, blocks: blocks(session.id) }));
+    });
+    const rank = (row: Row) => (row.blocks === 0 ? 2 : Math.min(1, row.blocked_by.length));
+    return rows.sort((a, b) => rank(a) - rank(b));
 }
 
 const isBusy = ({ state }: DatabaseSession): boolean => state !== "idle";
 
-function judge(activity: Activity | null, failure: ApiFailure | null): Verdict {
+function end({ node, id, user, application }: Row, only_statement: boolean): void {
+    const name = `${node}/${id}`;
+    const whose = `This is a session of ${user}${application && `, from ${application}`}.`;
+    openTask({
+        title: only_statement ? `Cancel the statement of ${name}` : `End the session ${name}`,
+        needs: "operator",
+        text: only_statement
+            ? `${whose} The statement that it runs at that moment fails, and the connection stays.`
+            : `${whose} Its transaction is rolled back, its locks are released, and its connection ends.`,
+        command: () => `trine top ${only_statement ? "--cancel" : "--end"} ${name}`,
+        send: async () => {
+            await api("/v1/activity/end", { body: { node, id, only_statement } });
+            return only_statement ? "The statement is cancelled." : "The session is ended.";
+        },
+    });
+}
+
+/** Each node's connections against their limit, the fullest first. */
+function connections(): { share: number; text: string }[] {
+    const known = (status.value?.nodes ?? []).flatMap(({ name, resources }) => {
+        const { used = 0, limit = 0 } = resources?.connections ?? {};
+        return limit ? { share: used / limit, text: `${name} uses ${used} of ${limit} connections.` } : [];
+    });
+    return known.sort((a, b) => b.share - a.share);
+}
+
+function judge(activity: Activity | null, failure: ApiFailure | null, all: Row[]): Verdict {
     if (failure) return verdict("unknown", "The sessions are not known.", sentence(failure.message));
     if (!activity) return verdict("unknown", "Reading the sessions.", "This takes a moment.");
-    const all = activity.nodes.flatMap(({ sessions }) => sessions);
-    const busy = all.filter(isBusy);
-    const blocked = busy.filter(({ blocked_by }) => blocked_by.length > 0).length;
-    const summary = `${busy.length} of ${count(all.length, "session")} are active or in a transaction.`;
+    const blocked = all.filter(({ blocked_by }) => blocked_by.length > 0).length;
+    const busy = all.filter(isBusy).length;
+    const summary = `${busy} of ${count(all.length, "session")} are active or in a transaction.`;
     if (blocked > 0) return verdict("warn", `Locks hold up ${count(blocked, "session")}.`, summary);
+    const [fullest] = connections();
+    if (fullest && fullest.share > CROWDED) return verdict("warn", fullest.text, summary);
     const silent = activity.nodes.filter(({ problem }) => problem).map(({ node }) => node);
     if (silent.length === 0) return verdict("good", "No session waits for a lock.", summary);
     return verdict("unknown", `The sessions of ${list(silent)} are not known.`, "No other waits for a lock.");
 }
 
-function Sessions() {
-    const [[version, problem], setOutcome] = useState<[number, string]>([0, ""]);
-    const [activity, failure] = useReading<Activity>("/v1/activity", PAUSE_MS, String(version));
-    const nodes = activity?.nodes ?? [];
-    const busy = nodes.flatMap(({ node, sessions }) =>
-        sessions.filter(isBusy).map((session) => ({ node, session })),
+function SessionTable({ all }: { all: Row[] }) {
+    const words = (place.value.query.get("words") ?? "").toLowerCase();
+    const filter = words || place.value.query.has("show") ? "all" : "";
+    const matches = ({ node, id, client, application, user, statement }: Row) =>
+        [`${node}/${id}`, client, application, user, statement].join(" ").toLowerCase().includes(words);
+    const shown = all.filter(filter ? matches : (row) => isBusy(row) || row.blocks > 0);
+    return (
+        <Section title="Sessions">
+            <div class="filters">
+                <Choice
+                    label="Sessions"
+                    options={FILTERS}
+                    value={filter}
+                    onChange={(show) => changeQuery({ show, words: null })}
+                />
+                <Search label="Search in the sessions" />
+            </div>
+            {shown.length > 0 && (
+                <Table
+                    columns={["Session", "Client", "User", "State", "Waits for", "Statement", "Actions"]}
+                    rows={shown.slice(0, MAX_SESSIONS).map((row) => [
+                        `${row.node}/${row.id}`,
+                        `${row.client ?? ""} ${row.application}`,
+                        `${row.user} in ${row.database || "no database"}`,
+                        <>
+                            {row.state} for {duration(row.seconds * 1000)}
+                            {row.blocks > 0 && <strong>, blocks {count(row.blocks, "session")}</strong>}
+                        </>,
+                        row.blocked_by.map((id) => `${row.node}/${id}`).join(", ") || row.wait,
+                        row.statement && <code class="statement">{row.statement}</code>,
+                        <div class="row">
+                            {row.state === "active" && (
+                                <Control class="link" onClick={() => end(row, true)}>
+                                    Cancel …
+                                </Control>
+                            )}
+                            <Control class="link" onClick={() => end(row, false)}>
+                                End …
+                            </Control>
+                        </div>,
+                    ])}
+                />
+            )}
+            {shown.length === 0 && <p class="quiet">No session matches.</p>}
+            {shown.length > MAX_SESSIONS && <p>The search finds {shown.length - MAX_SESSIONS} more.</p>}
+        </Section>
     );
+}
+
+/** Who holds the connections. A leak shows here, since its sessions are idle. */
+function Programs({ all }: { all: Row[] }) {
+    const groups = new Map<string, [Row, ...Row[]]>();
+    for (const row of all) {
+        const name = `${row.application || "unnamed"} as ${row.user} on ${row.node}`;
+        if (!groups.get(name)?.push(row)) groups.set(name, [row]);
+    }
+    const largest = [...groups].sort(([, a], [, b]) => b.length - a.length).slice(0, MAX_PROGRAMS);
+    return (
+        <Section title="Connections by program">
+            <p>{connections().map(({ text }) => `${text} `)}</p>
+            {largest.length > 0 && (
+                <Table
+                    columns={["Program", "Sessions", "Idle"]}
+                    rows={largest.map(([name, rows]) => [
+                        name,
+                        <a href={hrefOf("sessions", { words: rows[0].application || rows[0].user })}>
+                            {rows.length}
+                        </a>,
+                        String(rows.length - rows.filter(isBusy).length),
+                    ])}
+                />
+            )}
+        </Section>
+    );
+}
+
+function Sessions() {
+    const [activity, failure] = useReading<Activity>("/v1/activity", PAUSE_MS);
+    const nodes = activity?.nodes ?? [];
+    const all = rowsOf(activity);
     const costs = nodes.flatMap(({ node, statements }) => statements.map((cost) => ({ node, ...cost })));
     const notes = new Set(nodes.flatMap(({ note }) => note ?? []));
-    const onDone = (text: string) => setOutcome([version + 1, text]);
+    const headline = <Headline {...judge(activity, failure, all)} />;
+    if (!activity) return headline;
     return (
-        <>
-            <Headline {...judge(activity, failure)} />
-            {problem && <Note tone="warn">{sentence(problem)}</Note>}
+        <div class="sessions">
+            {headline}
             {nodes.map(
                 ({ node, problem }) =>
                     problem && (
@@ -85,22 +178,8 @@ function Sessions() {
                         </Note>
                     ),
             )}
-            {busy.length > 0 && (
-                <Section title="Sessions, the oldest work first">
-                    <Table
-                        columns={["Session", "Client", "User", "State", "Waits for", "Statement", "Actions"]}
-                        rows={busy.slice(0, MAX_SESSIONS).map(({ node, session }) => [
-                            `${node}/${session.id}`,
-                            `${session.client ?? ""} ${session.application}`,
-                            `${session.user} in ${session.database || "no database"}`,
-                            `${session.state} for ${duration(session.seconds * 1000)}`,
-                            waitOf(node, session),
-                            <code class="statement">{session.statement}</code>,
-                            !lackOf("operator") && <Ending node={node} id={session.id} onDone={onDone} />,
-                        ])}
-                    />
-                </Section>
-            )}
+            <SessionTable all={all} />
+            <Programs all={all} />
             <Section title="The costliest statements">
                 {[...notes].map((note) => (
                     <Prose key={note} text={sentence(note)} />
@@ -122,16 +201,12 @@ function Sessions() {
                     />
                 )}
             </Section>
-        </>
+        </div>
     );
 }
 
-export function SessionsPage() {
-    if (access.value === "user") return <Sessions />;
-    return (
-        <>
-            <Headline {...verdict("unknown", "The sessions need a login.", "They name users and addresses.")} />
-            <LoginForm />
-        </>
-    );
-}
+export const SessionsPage = () => (
+    <AfterLogin headline="The sessions need a login." todo="They name users and addresses.">
+        <Sessions />
+    </AfterLogin>
+);

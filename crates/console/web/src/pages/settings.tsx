@@ -1,30 +1,27 @@
 // The settings of the cluster and the ways in.
 
-import { useState } from "preact/hooks";
-
-import { ApiFailure, api } from "../api/client";
-import type { Findings, Status } from "../api/types";
-import { count, duration, list, moment } from "../format";
+import type { Status } from "../api/types";
+import { duration, list, moment } from "../format";
 import { now, servedBy, status } from "../state/cluster";
 import { access, session } from "../state/session";
+import { Databases } from "./databases";
 import { LoginForm } from "./login";
 import { Specification } from "./specification";
 import { Command, Facts, Headline, Section } from "../ui/parts";
-import { Shape } from "../ui/shape";
-import type { Verdict } from "../verdict";
 
 export function SettingsPage() {
     const known = status.value;
-    const [found, setFound] = useState<Findings | ApiFailure | null>(null);
     if (!known) return null;
+    const isUser = access.value === "user";
     return (
         <>
-            <Headline {...judgeFindings(found)} />
-            <div class="row controls">
-                <Examine found={found} setFound={setFound} />
-            </div>
-            {found && !(found instanceof ApiFailure) && <FindingList found={found} />}
-            {access.value === "user" && <Specification known={known} />}
+            <Headline
+                tone="unknown"
+                headline="How this cluster is set up."
+                todo={isUser ? "Each change begins with a dry run." : "Log in to see the settings."}
+            />
+            {isUser && <Specification known={known} />}
+            {isUser && known.engine !== "volume" && <Databases />}
             <div class="columns">
                 <Section title="The cluster">
                     <ClusterFacts known={known} />
@@ -32,77 +29,6 @@ export function SettingsPage() {
                 <Access known={known} />
             </div>
         </>
-    );
-}
-
-function judgeFindings(found: Findings | ApiFailure | null): Verdict {
-    if (found instanceof ApiFailure) {
-        return { tone: "warn", headline: "The databases could not be examined.", todo: found.message };
-    }
-    if (!found) {
-        return {
-            tone: "unknown",
-            headline: "How this cluster is set up.",
-            todo: "Every node can also examine its database for what would hurt in a failover.",
-        };
-    }
-    const warnings = found.findings.filter((finding) => finding.severity === "warning").length;
-    if (warnings > 0) {
-        return {
-            tone: "warn",
-            headline: `${count(warnings, "finding")} should be solved before the next failure.`,
-            todo: "Each one says what to do.",
-        };
-    }
-    return {
-        tone: "good",
-        headline: "The databases are ready for a failure.",
-        todo: "There is nothing to do.",
-    };
-}
-
-function Examine({ found, setFound }: { found: unknown; setFound: (found: Findings | ApiFailure) => void }) {
-    const [isBusy, setBusy] = useState(false);
-    if (access.value !== "user") return <p class="quiet">Log in to see the settings and the databases.</p>;
-    const examine = async () => {
-        setBusy(true);
-        setFound(await api<Findings>("/v1/doctor").catch((failure: ApiFailure) => failure));
-        setBusy(false);
-    };
-    return (
-        <>
-            <button type="button" class="button main" disabled={isBusy} onClick={examine}>
-                {isBusy ? "Examining …" : found ? "Examine again" : "Examine the databases"}
-            </button>
-            <Command text="trine doctor" />
-        </>
-    );
-}
-
-function FindingList({ found }: { found: Findings }) {
-    return (
-        <ul class="findings">
-            {found.findings.map((finding) => (
-                <li key={finding.what}>
-                    <Shape tone={finding.severity === "warning" ? "warn" : "unknown"} size={16} />
-                    <div>
-                        <h2>
-                            {finding.what} <span class="quiet">on {list(finding.nodes)}</span>
-                        </h2>
-                        <p>{finding.why}</p>
-                        <p>
-                            <strong>What to do:</strong> {finding.remedy}
-                        </p>
-                        {finding.places.length > 0 && (
-                            <p class="quiet">
-                                {finding.places.join(", ")}
-                                {finding.more > 0 && ` and ${finding.more} more`}
-                            </p>
-                        )}
-                    </div>
-                </li>
-            ))}
-        </ul>
     );
 }
 

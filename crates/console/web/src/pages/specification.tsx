@@ -10,7 +10,7 @@ import { list, moment, sentence } from "../format";
 import { now } from "../state/cluster";
 import { changeQuery, place } from "../state/route";
 import { Control } from "../ui/control";
-import { Choice, Note, Section, Table } from "../ui/parts";
+import { Choice, Note, Search, Section, Table } from "../ui/parts";
 import { Shape } from "../ui/shape";
 
 /** Drift causes no event. A reading asks every node, so it is rare. */
@@ -38,10 +38,17 @@ export function Specification({ known }: { known: Status }) {
     return (
         <>
             {failure && <Note tone="warn">The settings can't be read now. {sentence(failure.message)}</Note>}
-            {view && <Keys all={view.settings} />}
+            {view && <Keys all={[...view.settings, ...storeKey(known)]} />}
             {view && view.history.length > 0 && <History {...view} />}
         </>
     );
+}
+
+/** The cluster lists only the keys that it can set. People look for this one too, and the status has it. */
+function storeKey({ store }: Status): SettingView[] {
+    if (!store) return [];
+    const rest = { pending: [], drift: {}, default: null, allowed: "", choices: [], help: "the backups" };
+    return [{ ...rest, key: "store.url", value: store.url, source: "file", effect: "file_only" }];
 }
 
 function Keys({ all }: { all: SettingView[] }) {
@@ -59,13 +66,7 @@ function Keys({ all }: { all: SettingView[] }) {
                     value={filter}
                     onChange={(keys) => changeQuery({ keys, words: null })}
                 />
-                <input
-                    type="search"
-                    aria-label="Search in the keys"
-                    placeholder="Search"
-                    value={words}
-                    onInput={(event) => changeQuery({ words: event.currentTarget.value })}
-                />
+                <Search label="Search in the keys" />
                 <Control needs="admin" onClick={() => openChange("set")}>
                     Set a key …
                 </Control>
@@ -75,7 +76,10 @@ function Keys({ all }: { all: SettingView[] }) {
                 rows={shown.map((s) => [s.key, <Value of={s} />, SOURCES[s.source], <Actions of={s} />])}
             />
             {shown.length === 0 && (
-                <p class="quiet">No key matches. “Set a key” adds a database's parameter.</p>
+                <p class="quiet">
+                    No key matches. “Set a key” adds a database's parameter. Ports, paths and the other keys
+                    that only a node's trine.toml can set are not listed.
+                </p>
             )}
         </Section>
     );

@@ -8,9 +8,11 @@ export const PAGES = [
     "timeline",
     "performance",
     "sessions",
+    "logs",
     "nodes",
     "backups",
     "drills",
+    "doctor",
     "settings",
 ] as const;
 export type Page = (typeof PAGES)[number];

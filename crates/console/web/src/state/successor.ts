@@ -33,9 +33,17 @@ interface Handover {
 /** The handover of a page of another node, if this page has continued from there. */
 export const arrivedFrom = signal<string | null>(null);
 
+// The notice about the lost node ends when this node is back.
+let wasGone = false;
+status.subscribe((known) => {
+    const isGone = known?.nodes.find(({ name }) => name === arrivedFrom.peek())?.state === "unreachable";
+    if (wasGone && !isGone) arrivedFrom.value = null;
+    wasGone = isGone;
+});
+
 /** Reads the handover or the login link from the address, and removes it from there at once. */
 export function takeHandover(): Handover | null {
-    if (!/^#(login|go)=/.test(location.hash)) return null;
+    if (!/^#(login|lost|go)=/.test(location.hash)) return null;
     const said = new URLSearchParams(location.hash.slice(1));
     const go = said.get("go") ?? "";
     const handover = {

@@ -1,13 +1,14 @@
 // The head of every page: the cluster, the pages, and whether the page is up to date.
 
 import { sentence } from "../format";
-import { events, now, servedBy, status } from "../state/cluster";
+import { now, servedBy, status } from "../state/cluster";
 import { age, connection, isStale } from "../state/connection";
 import { PAGES, type Page, hrefOf, place } from "../state/route";
 import { access, lackOf, logOut, loginReason, logoutFailure, session } from "../state/session";
 import { arrivedFrom } from "../state/successor";
-import { judge, outageSince } from "../verdict";
+import { verdictOf } from "../verdict";
 import { OtherNodes } from "./other-nodes";
+import { Note, withCode } from "./parts";
 import { Shape } from "./shape";
 
 const NAMES: Record<Page, string> = {
@@ -17,7 +18,9 @@ const NAMES: Record<Page, string> = {
     nodes: "Nodes",
     backups: "Backups",
     sessions: "Sessions",
+    logs: "Logs",
     drills: "Drills",
+    doctor: "Doctor",
     settings: "Settings",
 };
 
@@ -77,12 +80,13 @@ export function Bar() {
     );
 }
 
-/** What the visitor must know on every page: about the page itself, and that the cluster needs a person. */
+/** What the visitor must know on every page: about the page itself, and a verdict that is not good. */
 export function Notices() {
     const known = status.value;
-    const verdict = known && !isStale() ? judge(known, now.value, outageSince(known, events.value)) : null;
-    const isUrgent = place.value.page !== "overview" && (verdict?.tone === "bad" || verdict?.tone === "warn");
+    // The overview has the verdict as its headline.
+    const verdict = known && !isStale() && place.value.page !== "overview" && verdictOf(known, now.value);
     const from = arrivedFrom.value;
+    const isGone = known?.nodes.some(({ name, state }) => name === from && state === "unreachable");
     const served = servedBy.value;
     return (
         <div class="notices" role="status">
@@ -99,20 +103,19 @@ export function Notices() {
                 <p class="note busy">
                     <Shape tone="busy" />
                     <span>
-                        {from} no longer answers. This page goes on with {served}.{" "}
+                        {isGone ? `${from} no longer answers.` : `The connection to ${from} was lost.`} This
+                        page goes on with {served}.{" "}
                         <button type="button" class="link" onClick={() => (arrivedFrom.value = null)}>
                             All right
                         </button>
                     </span>
                 </p>
             )}
-            {isUrgent && (
-                <p class={`note ${verdict.tone}`}>
-                    <Shape tone={verdict.tone} />
-                    <span>
-                        <strong>{verdict.headline}</strong> <a href={hrefOf("overview")}>See what to do</a>
-                    </span>
-                </p>
+            {verdict && verdict.tone !== "good" && (
+                <Note tone={verdict.tone}>
+                    <strong>{verdict.headline}</strong> {withCode(verdict.todo)}{" "}
+                    <a href={hrefOf("overview")}>See the overview</a>
+                </Note>
             )}
             {known?.rollout?.step && (
                 <p class="note busy">

@@ -23,6 +23,11 @@ export function stateOf(node: NodeStatus): [Tone, string] {
     return STATES[node.state] ?? ["unknown", node.state];
 }
 
+export function roleOf({ role, state }: NodeStatus): string {
+    if (state === "unreachable") return "Role unknown";
+    return role === "primary" ? "Primary" : role === "standby" ? "Standby" : "No database";
+}
+
 export function zoneOf({ zone }: NodeStatus, known: Status): string {
     return `Zone ${zone}${Object.hasOwn(known.avoided_zones ?? {}, zone) ? ", avoided" : ""}`;
 }

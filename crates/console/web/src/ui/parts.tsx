@@ -3,30 +3,32 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 
+import { isStale } from "../state/connection";
+import { changeQuery, place } from "../state/route";
 import type { Tone, Verdict } from "../verdict";
 import { Shape } from "./shape";
 
 /** The first sentence of a page. */
 export function Headline({ tone, headline, todo, children }: Verdict & { children?: ComponentChildren }) {
+    if (isStale()) tone = "unknown";
     return (
         <header class={`headline ${tone}`}>
             <Shape tone={tone} size={22} />
             <div>
                 <h1>{headline}</h1>
-                <p>{todo}</p>
+                <Prose text={todo} />
                 {children}
             </div>
         </header>
     );
 }
 
-/** A text of the console's own with commands between backticks. */
+/** A text with commands between backticks. */
+export const withCode = (text: string) =>
+    text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part));
+
 export function Prose({ text }: { text: string }) {
-    return (
-        <p>
-            {text.split("`").map((part, index) => (index % 2 === 1 ? <code key={index}>{part}</code> : part))}
-        </p>
-    );
+    return <p>{withCode(text)}</p>;
 }
 
 export function Section({
@@ -145,8 +147,30 @@ export function Choice<T extends string>({
     );
 }
 
-/** A command for the terminal, with a button that copies it. */
-export function Command({ text }: { text: string }) {
+/** A search whose words are in the address. */
+export function Search({ label }: { label: string }) {
+    return (
+        <input
+            type="search"
+            placeholder="Search"
+            aria-label={label}
+            value={place.value.query.get("words") ?? ""}
+            onInput={(event) => changeQuery({ words: event.currentTarget.value })}
+        />
+    );
+}
+
+/** Lets the browser save a text as a file. */
+export function download(name: string, text: string): void {
+    const link = document.createElement("a");
+    link.href = URL.createObjectURL(new Blob([text]));
+    link.download = name;
+    link.click();
+    setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+}
+
+/** A command for the terminal, with a button that copies it. `isValue`: it is something else to copy. */
+export function Command({ text, isValue }: { text: string; isValue?: boolean }) {
     const [copied, setCopied] = useState(false);
     const copy = async () => {
         await navigator.clipboard.writeText(text);
@@ -154,7 +178,7 @@ export function Command({ text }: { text: string }) {
         setTimeout(() => setCopied(false), 2000);
     };
     return (
-        <div class="command">
+        <div class={isValue ? "command value" : "command"}>
             <code>{text}</code>
             {/* Browsers have a clipboard only on safe addresses. */}
             {navigator.clipboard && (

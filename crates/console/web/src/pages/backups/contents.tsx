@@ -4,8 +4,10 @@ import { useState } from "preact/hooks";
 
 import { bytes, count, list, moment } from "../../format";
 import { now } from "../../state/cluster";
+import { Control } from "../../ui/control";
 import { Bars, Section, Table } from "../../ui/parts";
 import { choose, holdsOf } from "./data";
+import { deleteBackup, hold } from "./holds";
 import type { BackupCatalog, BackupView } from "../../api/types";
 
 /** How many backups the list shows at first. */
@@ -45,12 +47,8 @@ export function Sizes({ catalog }: { catalog: BackupCatalog }) {
 
 export function BackupTable({ catalog }: { catalog: BackupCatalog }) {
     const [isLong, setLong] = useState(false);
-    const holds = holdsOf(catalog, now.value).map(({ name, backup, expires_ms }) => ({
-        backup,
-        text: expires_ms === null ? name : `${name} (until ${moment(expires_ms, now.value)})`,
-    }));
-    const heldBy = (id: string | null) =>
-        list(holds.filter(({ backup }) => backup === id).map(({ text }) => text));
+    const holds = holdsOf(catalog, now.value);
+    const heldBy = (id: string) => list(holds.filter(({ backup }) => backup === id).map(({ name }) => name));
     const notes = ({ id, verified, has_log }: BackupView) =>
         [
             !has_log && "not in the restorable log",
@@ -67,9 +65,8 @@ export function BackupTable({ catalog }: { catalog: BackupCatalog }) {
     const all = [...catalog.backups].reverse();
     return (
         <Section title="Base backups">
-            {heldBy(null) && <p>Nothing expires. Everything is held by {heldBy(null)}.</p>}
             <Table
-                columns={["Backup", "Ended", "Kind", "Node", "Size", "Stored", "Notes", "Restore"]}
+                columns={["Backup", "Ended", "Kind", "Node", "Size", "Stored", "Notes", "Actions"]}
                 rows={all.slice(0, isLong ? undefined : ROWS).map((backup) => [
                     backup.name ?? backup.id,
                     moment(backup.finished_ms, now.value),
@@ -78,14 +75,24 @@ export function BackupTable({ catalog }: { catalog: BackupCatalog }) {
                     bytes(backup.size_bytes),
                     bytes(backup.stored_bytes),
                     notes(backup),
-                    <button
-                        type="button"
-                        class="link"
-                        aria-label={`Choose ${backup.name ?? backup.id}`}
-                        onClick={() => restore(backup.id)}
-                    >
-                        Choose
-                    </button>,
+                    <div class="row">
+                        <button
+                            type="button"
+                            class="link"
+                            aria-label={`Choose ${backup.name ?? backup.id}`}
+                            onClick={() => restore(backup.id)}
+                        >
+                            Choose
+                        </button>
+                        <Control class="link" onClick={() => hold(backup)}>
+                            Hold …
+                        </Control>
+                        {backup.name && (
+                            <Control needs="admin" class="link" onClick={() => deleteBackup(backup)}>
+                                Delete …
+                            </Control>
+                        )}
+                    </div>,
                 ])}
             />
             {all.length > ROWS && (

@@ -15,6 +15,7 @@ import { LoginForm } from "../login";
 import { BackUp } from "./back-up";
 import { BackupTable, Sizes } from "./contents";
 import { usePolled } from "./data";
+import { Holds, changes } from "./holds";
 import { hasNoStore, judgeBackups } from "./judge";
 import { Restore } from "./restore";
 
@@ -44,6 +45,7 @@ function Backups({ known }: { known: Status }) {
     const { store } = known;
     // The status tells when a backup or a test restore has ended. Then an earlier reading is out of date.
     const news = [
+        changes.value,
         store?.last_backup_ms,
         store?.last_verified_ms,
         ...known.nodes.map((n) => n.backup?.id),
@@ -71,6 +73,7 @@ function Backups({ known }: { known: Status }) {
                         </div>
                     )}
                     {catalog && catalog.backups.length > 0 && <Restore catalog={catalog} known={known} />}
+                    {catalog && <Holds catalog={catalog} />}
                     <div class="columns">
                         <Shipping known={known} catalog={catalog} />
                         <Behind />

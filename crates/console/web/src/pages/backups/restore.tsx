@@ -4,7 +4,8 @@ import { useEffect, useState } from "preact/hooks";
 
 import { ApiFailure } from "../../api/client";
 import type { BackupCatalog, RestorePointView, RestorePreview, Status } from "../../api/types";
-import { bytes, count, duration, exactTime, quoted, sentence } from "../../format";
+import { bytes, count, duration, exactTime, sentence, word } from "../../format";
+import { place } from "../../state/route";
 import { Command, Facts, Note, Section } from "../../ui/parts";
 import { type Target, choose, chosenTarget, timeOf, usePolled, windowsOf } from "./data";
 import { Timeline } from "./timeline";
@@ -26,8 +27,15 @@ export function Restore({ catalog, known }: { catalog: BackupCatalog; known: Sta
     }, [moving]);
     const target = chosenTarget();
     const path = `/v1/backups/plan?${new URLSearchParams(target ? [target] : [])}`;
+    // The field has no valid time. This lasts until the next choice.
+    const [isBlank, setBlank] = useState(false);
+    useEffect(() => setBlank(false), [place.value]);
+    const move = (ms: number | null) => {
+        setBlank(ms === null);
+        setMoving(ms);
+    };
     const [preview, answered] = usePolled<RestorePreview>(path);
-    const time = moving ?? timeOf(target, catalog);
+    const time = isBlank ? null : (moving ?? timeOf(target, catalog));
     return (
         <div class="card" id="restore">
             <Section title="What can be restored">
@@ -35,14 +43,19 @@ export function Restore({ catalog, known }: { catalog: BackupCatalog; known: Sta
                     catalog={catalog}
                     windows={windowsOf(catalog, known)}
                     time={time}
-                    onChoose={setMoving}
+                    onChoose={move}
                 />
             </Section>
             <div class="columns restore">
                 <Section title="Restore to here">
-                    <TimeField time={time} onChoose={setMoving} />
+                    <TimeField time={time} onChoose={move} />
                     <div class="row">
-                        <button type="button" class="button" disabled={!target} onClick={() => choose(null)}>
+                        <button
+                            type="button"
+                            class="button"
+                            disabled={!target && !isBlank}
+                            onClick={() => choose(null)}
+                        >
                             Choose the latest state
                         </button>
                     </div>
@@ -51,7 +64,9 @@ export function Restore({ catalog, known }: { catalog: BackupCatalog; known: Sta
                 {/* The latest state changes by itself, and a screen reader would never be silent. */}
                 <div class="section plan" aria-live={target || moving ? "polite" : "off"}>
                     {/* The command of an earlier choice must never be copied by mistake. */}
-                    {!preview || answered !== path || moving !== null ? (
+                    {isBlank ? (
+                        <p class="quiet">Enter a whole time, or choose the latest state.</p>
+                    ) : !preview || answered !== path || moving !== null ? (
                         <p class="quiet asking">Asking the store …</p>
                     ) : preview instanceof ApiFailure ? (
                         <Note tone="bad">{sentence(preview.message)}</Note>
@@ -64,7 +79,7 @@ export function Restore({ catalog, known }: { catalog: BackupCatalog; known: Sta
     );
 }
 
-function TimeField({ time, onChoose }: { time: number | null; onChoose: (time: number) => void }) {
+function TimeField({ time, onChoose }: { time: number | null; onChoose: (time: number | null) => void }) {
     // While a person types, the field has no valid time, and the page must not overwrite it.
     const [typed, setTyped] = useState<string | null>(null);
     const local = (ms: number) => new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString();
@@ -78,7 +93,7 @@ function TimeField({ time, onChoose }: { time: number | null; onChoose: (time: n
                 onInput={({ currentTarget: { value } }) => {
                     setTyped(value);
                     const ms = Date.parse(value);
-                    if (ms > 0 && ms < 1e13) onChoose(ms);
+                    onChoose(ms > 0 && ms < 1e13 ? ms : null);
                 }}
                 onBlur={() => setTyped(null)}
             />
@@ -97,9 +112,6 @@ function argument(target: Target): string {
     if (kind === "backup") return `name:${value}`;
     return value.includes(":") ? `position:${value}` : value;
 }
-
-/** A word for the shell. */
-const word = (text: string) => (/^[\w/:.=-]+$/.test(text) ? text : quoted(text));
 
 interface PlanProps {
     preview: RestorePreview;

@@ -3,11 +3,13 @@
 import { openAction } from "../../actions/draft";
 import { adviceFor } from "../../advice";
 import type { TroubleView } from "../../api/types";
-import { duration, moment } from "../../format";
+import { duration, moment, sentence } from "../../format";
 import { now } from "../../state/cluster";
+import { hrefOf } from "../../state/route";
 import { Control } from "../../ui/control";
 import { Command, Facts, Prose } from "../../ui/parts";
 import { Shape } from "../../ui/shape";
+import { Runbook } from "./runbook";
 
 export function Alarm({ alarm }: { alarm: TroubleView }) {
     const advice = adviceFor(alarm);
@@ -15,10 +17,11 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
     const failed = alarm.checks.filter((check) => !check.ok).length;
     const summary = failed > 0 ? `${failed} of ${alarm.checks.length} checks failed` : "What is known";
     return (
-        <article class={`alarm ${tone}`} aria-label={`Alarm: ${alarm.text}`}>
+        <article class={`alarm ${tone}`} aria-label={`Alarm: ${alarm.title}`}>
             <Shape tone={tone} size={18} />
             <div>
-                <h2>{alarm.text}</h2>
+                <h2>{alarm.title}</h2>
+                <Prose text={sentence(alarm.text)} />
                 <p class="quiet">
                     {alarm.severity === "critical" ? "Critical" : "Warning"}, since{" "}
                     {moment(alarm.since_ms, now.value)} ({duration(Math.max(0, now.value - alarm.since_ms))})
@@ -26,9 +29,6 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
                 </p>
                 <Prose text={advice.todo} />
                 {advice.command && <Command text={advice.command} />}
-                <p class="quiet">
-                    In the manual: <code>/usr/share/doc/trine/docs/alarms.md#{alarm.id.split("/")[0]}</code>
-                </p>
                 <div class="row">
                     {alarm.acknowledged_by === null && (
                         <Control onClick={() => openAction({ act: "acknowledge", trouble: alarm.id })}>
@@ -40,7 +40,9 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
                             Rebuild {alarm.about} …
                         </Control>
                     )}
+                    {alarm.about && <a href={hrefOf("logs", { from: alarm.about })}>Read the logs</a>}
                 </div>
+                <Runbook id={alarm.id} />
                 <details>
                     <summary>{summary}</summary>
                     <ul class="checks">

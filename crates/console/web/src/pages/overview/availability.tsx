@@ -1,31 +1,19 @@
 // The availability of the month: the figure, a mark for each day, and the outages in words.
 
-import { useEffect, useState } from "preact/hooks";
-
-import { api } from "../../api/client";
 import type { AvailabilityReport, AvailabilitySummary, Status } from "../../api/types";
 import { count, duration, moment, monthName, percent } from "../../format";
+import { months } from "../../state/availability";
 import { now } from "../../state/cluster";
 import { hrefOf } from "../../state/route";
 import { Section } from "../../ui/parts";
 
-/** How often the days are read again. */
-const REFRESH_MS = 60_000;
 /** How many outages are named. */
 const LONGEST = 4;
 
 export function AvailabilityMonth({ known }: { known: Status }) {
-    const [loaded, setLoaded] = useState<AvailabilityReport | null>(null);
-    const summary = known.availability ?? loaded?.summary;
-    const month = summary?.month;
-    useEffect(() => {
-        if (!month) return;
-        const load = () =>
-            api<AvailabilityReport>(`/v1/availability?month=${month}`).then(setLoaded, () => {});
-        void load();
-        const timer = setInterval(load, REFRESH_MS);
-        return () => clearInterval(timer);
-    }, [month, summary?.seconds_without_writes, summary?.planned_seconds]);
+    const loaded = months.value[new Date(now.value).toISOString().slice(0, 7)];
+    // The totals and the outages are from one reading, so that they agree.
+    const summary = loaded?.summary ?? known.availability;
     if (!summary) return null;
     const outages = [...(loaded?.outages ?? [])].sort((a, b) => b.to_ms - b.from_ms - (a.to_ms - a.from_ms));
     return (
@@ -52,6 +40,7 @@ export function AvailabilityMonth({ known }: { known: Status }) {
                                 {moment(outage.from_ms, now.value)}
                             </a>{" "}
                             <span class="number">{duration(outage.to_ms - outage.from_ms)}</span>
+                            {outage.to_ms > (loaded?.untilMs ?? 0) && " so far"}
                             {outage.planned && ", planned"}
                         </li>
                     ))}

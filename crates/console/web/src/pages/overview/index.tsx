@@ -2,26 +2,27 @@
 
 import { openAction } from "../../actions/draft";
 import type { Status } from "../../api/types";
-import { events, now, status } from "../../state/cluster";
+import { useAvailability } from "../../state/availability";
+import { now, status } from "../../state/cluster";
 import { age, isStale } from "../../state/connection";
 import { Control } from "../../ui/control";
 import { OtherNodes } from "../../ui/other-nodes";
 import { Headline } from "../../ui/parts";
-import { type Verdict, alarmsOf, judge, outageSince } from "../../verdict";
-import { ReplicaLine, judgeReplicas } from "../replicas";
+import { type Verdict, alarmsOf, verdictOf } from "../../verdict";
+import { ReplicaLine } from "../replicas";
 import { Alarm } from "./alarm";
 import { AvailabilityMonth } from "./availability";
 import { Latest } from "./latest";
+import { Resources } from "./resources";
 import { Restraints } from "./restraints";
 import { Topology } from "./topology";
 import { UnderWay } from "./under-way";
 
 export function OverviewPage() {
+    useAvailability();
     const known = status.value;
     if (!known) return null;
-    const ofNodes = judge(known, now.value, outageSince(known, events.value));
-    const ofReplicas = ["good", "unknown"].includes(ofNodes.tone) && judgeReplicas(known);
-    const verdict = ofReplicas ? { ...ofReplicas, headline: `Writes work. ${ofReplicas.headline}` } : ofNodes;
+    const verdict = verdictOf(known, now.value);
     const lost: Verdict = {
         tone: "unknown",
         headline: "The state of the cluster is unknown.",
@@ -39,6 +40,7 @@ export function OverviewPage() {
             <Controls known={known} />
             <Restraints known={known} />
             <UnderWay known={known} />
+            <Resources known={known} />
             <div class="columns">
                 <AvailabilityMonth known={known} />
                 <Latest />

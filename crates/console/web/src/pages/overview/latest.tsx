@@ -1,7 +1,8 @@
 // What has happened lately. A change of the primary is one line.
 
-import { duration, moment } from "../../format";
+import { moment } from "../../format";
 import { group, isIncident } from "../../incidents";
+import { pauseOf } from "../../state/availability";
 import { events, now } from "../../state/cluster";
 import { hrefOf } from "../../state/route";
 import { Section } from "../../ui/parts";
@@ -23,13 +24,7 @@ export function Latest() {
                                 <time class="number">{moment(at, now.value)}</time>
                                 {isIncident(item) ? (
                                     <span>
-                                        {item.title}
-                                        <span class="quiet number">
-                                            {" "}
-                                            {item.lengthMs === null
-                                                ? "not over yet"
-                                                : `${duration(item.lengthMs)} without a primary`}
-                                        </span>
+                                        {item.title} <span class="quiet number">{pauseOf(item)}</span>
                                     </span>
                                 ) : (
                                     <span>{item.text}</span>

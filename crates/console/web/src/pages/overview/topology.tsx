@@ -4,9 +4,10 @@ import { useRef } from "preact/hooks";
 
 import type { NodeStatus, Status } from "../../api/types";
 import { count, list } from "../../format";
-import { stateOf, zoneOf } from "../../ui/node-state";
+import { roleOf, stateOf, zoneOf } from "../../ui/node-state";
 import { Shape } from "../../ui/shape";
 import { useWidth } from "../../ui/width";
+import { takesWrites } from "../../verdict";
 import { Arrows } from "./arrows";
 import { type Flow, flowTo, isSource } from "./flow";
 
@@ -48,7 +49,7 @@ function Zone({ node, known, flow }: { node: NodeStatus; known: Status; flow: Fl
             <article class={`zone ${source ? "source" : ""}`} aria-label={`Node ${node.name}`}>
                 <p class="zone-name">{zoneOf(node, known)}</p>
                 <h2>{node.name}</h2>
-                <p class="role">{source ? "Primary" : node.role === "standby" ? "Standby" : "No database"}</p>
+                <p class="role">{roleOf(node)}</p>
                 <p class="state">
                     <Shape tone={tone} /> {state}
                 </p>
@@ -59,9 +60,10 @@ function Zone({ node, known, flow }: { node: NodeStatus; known: Status; flow: Fl
 }
 
 function duty(node: NodeStatus, known: Status): string {
-    if (node.name === known.primary) {
+    if (isSource(known, node)) {
+        if (!takesWrites(known)) return "New clients can't write";
         const sessions = known.nodes.reduce((sum, n) => sum + n.sessions.writer, 0);
-        return `${known.writable ? "Takes writes" : "Takes no writes yet"} of ${count(sessions, "session")}`;
+        return `Takes writes of ${count(sessions, "session")}`;
     }
     if (node.role !== "standby") return "";
     const duties = [node.sync ? "acknowledges commits" : "", node.priority === 0 ? "never leads" : ""].filter(

@@ -2,7 +2,7 @@
 // yet.
 
 import type { Status, TroubleView } from "../../api/types";
-import { bytes, duration } from "../../format";
+import { bytes, duration, sentence } from "../../format";
 import { group, isIncident } from "../../incidents";
 import { events, now } from "../../state/cluster";
 import { Progress, Section } from "../../ui/parts";
@@ -81,7 +81,8 @@ export function UnderWay({ known }: { known: Status }) {
                     <li key={trouble.id}>
                         <Shape tone="busy" />
                         <div>
-                            {trouble.text}
+                            <strong>{trouble.title}</strong>
+                            <p>{sentence(trouble.text)}</p>
                             <p class="quiet">
                                 For {duration(Math.max(0, now.value - trouble.since_ms))}. {findings(trouble)}
                             </p>

@@ -3,12 +3,13 @@
 import { useEffect, useState } from "preact/hooks";
 
 import type { EventView } from "../../api/types";
-import { day, duration, timeZone } from "../../format";
+import { day, moment, timeZone } from "../../format";
 import { type Incident, group, isIncident } from "../../incidents";
-import { events, loadEarlierEvents, now, readAllEvents, status } from "../../state/cluster";
+import { useAvailability } from "../../state/availability";
+import { events, loadEarlierEvents, now, readAllEvents, servedBy, status } from "../../state/cluster";
 import { changeQuery, place } from "../../state/route";
-import { Choice, Headline } from "../../ui/parts";
-import { type Verdict, alarmsOf } from "../../verdict";
+import { Choice, Headline, Search, download } from "../../ui/parts";
+import { type Verdict, verdict } from "../../verdict";
 import { EventRow } from "./event";
 import { FILTERS, type FilterName } from "./kinds";
 import { Waterfall } from "./waterfall";
@@ -20,6 +21,7 @@ export function TimelinePage() {
     const filter = FILTERS.find(([name]) => name === query.get("show")) ?? FILTERS[0];
     const node = query.get("about") ?? "";
     const words = (query.get("words") ?? "").toLowerCase();
+    useAvailability();
     useScrollTo(query.get("at"));
     const matches = (event: EventView) =>
         filter[2](event) &&
@@ -51,13 +53,7 @@ export function TimelinePage() {
                         </option>
                     ))}
                 </select>
-                <input
-                    type="search"
-                    placeholder="Search"
-                    aria-label="Search in the events"
-                    value={query.get("words") ?? ""}
-                    onInput={(event) => changeQuery({ words: event.currentTarget.value })}
-                />
+                <Search label="Search in the events" />
                 <Export />
             </div>
             {items.length === 0 && <p class="empty">No event matches.</p>}
@@ -95,38 +91,28 @@ function byDay(items: (Incident | EventView)[]): [string, (Incident | EventView)
     return days;
 }
 
-/** What the last day asks of a person. */
+/** What the loaded events say about the last day. */
 function judgeDay(): Verdict {
+    const [first] = events.value;
     // The status may arrive before the events.
-    if (events.value.length === 0 && status.value?.last_event)
-        return { tone: "unknown", headline: "Reading the events.", todo: "This takes a moment." };
-    const open = status.value ? alarmsOf(status.value).filter((alarm) => alarm.acknowledged_by === null) : [];
-    const recent = group(events.value)
+    if (!first && status.value?.last_event)
+        return verdict("unknown", "Reading the events.", "This takes a moment.");
+    if (!status.value?.leader) {
+        const why = `${servedBy.value} learns of new events only while it reaches a majority.`;
+        return verdict("unknown", "The latest events may be missing.", why);
+    }
+    const todo = "Each decision of the cluster is below, with its evidence.";
+    const loadedMs = first && first.number > 1 ? Date.parse(first.time) : 0;
+    const span = now.value - loadedMs < DAY_MS ? `since ${moment(loadedMs, now.value)}` : "in 24 hours";
+    const changes = group(events.value)
         .filter(isIncident)
-        .filter((item) => !item.isCreation && now.value - item.beganMs < DAY_MS);
-    const unplanned = recent.filter((item) => !item.planned);
-    const lost = recent.reduce((sum, item) => sum + (item.lengthMs ?? now.value - item.beganMs), 0);
+        .filter((item) => !item.isCreation);
+    if (changes.at(-1)?.lengthMs === null) return verdict("busy", "The primary is changing.", todo);
+    const recent = changes.filter((item) => now.value - item.beganMs < DAY_MS);
+    if (recent.length === 0) return verdict("good", `The primary has not changed ${span}.`, todo);
     const times = recent.length === 1 ? "once" : `${recent.length} times`;
-    const planned = unplanned.length === 0 ? ", as planned" : "";
-    const changes =
-        recent.length === 0
-            ? "The primary has not changed in the last 24 hours."
-            : `The primary changed ${times} in the last 24 hours${planned}. That took ${duration(lost)}.`;
-    if (open.length > 0) {
-        return {
-            tone: "warn",
-            headline: open.length === 1 ? "One alarm needs you." : `${open.length} alarms need you.`,
-            todo: `The overview says what to do. ${changes}`,
-        };
-    }
-    if (recent.some((item) => item.lengthMs === null)) {
-        return {
-            tone: "busy",
-            headline: "The primary is changing now.",
-            todo: "Clients wait. There is nothing to do yet.",
-        };
-    }
-    return { tone: "good", headline: "Nothing here needs you.", todo: changes };
+    const planned = recent.every((item) => item.planned) ? ", as planned" : "";
+    return verdict("good", `The primary changed ${times} ${span}${planned}.`, todo);
 }
 
 function Earlier() {
@@ -156,11 +142,7 @@ function Export() {
                 null,
                 2,
             );
-            const link = document.createElement("a");
-            link.href = URL.createObjectURL(new Blob([text], { type: "application/json" }));
-            link.download = `${status.value?.cluster ?? "trine"}-events.json`;
-            link.click();
-            setTimeout(() => URL.revokeObjectURL(link.href), 10_000);
+            download(`${status.value?.cluster ?? "trine"}-events.json`, text);
         } finally {
             setBusy(false);
         }

@@ -5,6 +5,7 @@ import { useState } from "preact/hooks";
 import type { EventView } from "../../api/types";
 import { clockMs, duration } from "../../format";
 import type { Incident } from "../../incidents";
+import { outagesOf, pauseOf } from "../../state/availability";
 import { now } from "../../state/cluster";
 import { Shape } from "../../ui/shape";
 import { EventDetails } from "./event";
@@ -17,17 +18,19 @@ interface Row {
 }
 
 export function Waterfall({ incident }: { incident: Incident }) {
-    const { title, planned, beganMs, lengthMs, steps, silenceMs } = incident;
-    const length = lengthMs ?? Math.max(1, now.value - beganMs);
+    const { title, planned, beganMs, lengthMs, steps } = incident;
+    // Without a majority there are no events, so most of an outage may lie before the first one.
+    const failures = outagesOf(incident).filter((outage) => !outage.planned);
+    const waitedMs = Math.max(0, ...failures.map(({ from_ms }) => beganMs - from_ms));
+    const length = waitedMs + Math.max(1, lengthMs ?? now.value - beganMs);
     const rows: Row[] = steps.map(({ event, atMs }, index) => ({
         // A node's report may quote the database's log. The details have all of it.
         text: event.text.replace(/ reports: .*/s, " reports a failure"),
-        fromMs: index === 0 ? silenceMs : (steps[index - 1]?.atMs ?? 0),
-        toMs: atMs,
+        fromMs: waitedMs + (steps[index - 1]?.atMs ?? 0),
+        toMs: waitedMs + atMs,
         event,
     }));
-    if (silenceMs > 0)
-        rows.unshift({ text: "the old primary is silent", fromMs: 0, toMs: silenceMs, event: null });
+    if (waitedMs > 0) rows.unshift({ text: "writes wait or fail", fromMs: 0, toMs: waitedMs, event: null });
     const tone = lengthMs === null ? "busy" : "good";
     return (
         <article class="waterfall" aria-label={title}>
@@ -35,13 +38,11 @@ export function Waterfall({ incident }: { incident: Incident }) {
                 <Shape tone={tone} />
                 <h3>{title}</h3>
                 <p class="number">
-                    {lengthMs === null
-                        ? `no primary for ${duration(length)} so far`
-                        : `${duration(lengthMs)} without a primary`}
+                    {pauseOf(incident)}
                     {planned && ", planned"}
                 </p>
             </header>
-            <p class="quiet number">{clockMs(beganMs)}</p>
+            <p class="quiet number">{clockMs(beganMs - waitedMs)}</p>
             <ol>
                 {rows.map((row) => (
                     <WaterfallRow key={row.event?.number ?? 0} row={row} length={length} />

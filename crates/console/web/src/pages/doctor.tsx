@@ -1,0 +1,106 @@
+// What `trine doctor` finds on all nodes.
+
+import { useEffect, useState } from "preact/hooks";
+
+import { ApiFailure, api, nodeNow } from "../api/client";
+import type { FindingSeverity, Findings } from "../api/types";
+import { count, exactTime, list, sentence } from "../format";
+import { status } from "../state/cluster";
+import { Command, Headline, Prose, withCode } from "../ui/parts";
+import { Shape } from "../ui/shape";
+import { type Tone, type Verdict, verdict } from "../verdict";
+import { AfterLogin } from "./login";
+
+const SEVERITIES: Record<FindingSeverity, [Tone, string]> = {
+    critical: ["bad", "critical problem"],
+    warning: ["warn", "warning"],
+    note: ["unknown", "note"],
+};
+
+interface Examination {
+    found: Findings | ApiFailure;
+    atMs: number;
+    situation: string;
+}
+
+/** A result counts only as long as this stays the same. */
+function situation(): string {
+    const { epoch, nodes = [], troubles = [] } = status.value ?? {};
+    return [epoch, ...nodes.map(({ state }) => state), ...troubles.map(({ id }) => id)].join();
+}
+
+function describe(last: Examination | null): Verdict {
+    if (!last) return verdict("unknown", "Reading the nodes' findings.", "This takes some seconds.");
+    const { found } = last;
+    if (found instanceof ApiFailure)
+        return verdict("unknown", "The nodes could not be examined.", sentence(found.message));
+    const when = `${list(found.examined) || "No node"}: examined on ${exactTime(last.atMs)}.`;
+    if (last.situation !== situation())
+        return verdict("unknown", "The cluster has changed since this examination.", when);
+    const counts = Object.entries(SEVERITIES).flatMap(([severity, [tone, name]]) => {
+        const number = found.findings.filter((finding) => finding.severity === severity).length;
+        return number > 0 ? { tone, text: count(number, name) } : [];
+    });
+    const headline = `Doctor has found ${list(counts.map(({ text }) => text)) || "nothing"}.`;
+    const said = found.verdict.tone === "good" ? "" : ` ${found.verdict.headline} ${found.verdict.todo}`;
+    return verdict(counts[0]?.tone ?? found.verdict.tone, headline, when + said);
+}
+
+function Doctor() {
+    const [last, setLast] = useState<Examination | null>(null);
+    const examine = async () => {
+        setLast(null);
+        const before = situation();
+        const found = await api<Findings>("/v1/doctor").catch((failure: ApiFailure) => failure);
+        setLast({ found, atMs: nodeNow(), situation: before });
+    };
+    useEffect(() => void examine(), []);
+    return (
+        <>
+            <Headline {...describe(last)} />
+            <div class="row controls">
+                <button type="button" class="button main" disabled={!last} onClick={examine}>
+                    Examine again
+                </button>
+                <Command text="trine doctor" />
+            </div>
+            {last && !(last.found instanceof ApiFailure) && <FindingList found={last.found} />}
+        </>
+    );
+}
+
+export const DoctorPage = () => (
+    <AfterLogin headline="Doctor needs a login." todo="Its findings name tables and accounts.">
+        <Doctor />
+    </AfterLogin>
+);
+
+function FindingList({ found }: { found: Findings }) {
+    return (
+        <ul class="findings">
+            {found.findings.map((finding) => (
+                <li key={`${finding.what} ${finding.nodes}`}>
+                    <Shape tone={SEVERITIES[finding.severity][0]} size={16} />
+                    <div>
+                        <h2>
+                            {finding.what}{" "}
+                            <span class="quiet">
+                                {SEVERITIES[finding.severity][1]}, on {list(finding.nodes)}
+                            </span>
+                        </h2>
+                        <Prose text={finding.why} />
+                        <p>
+                            <strong>What to do:</strong> {withCode(finding.remedy)}
+                        </p>
+                        {finding.places.length > 0 && (
+                            <p class="quiet">
+                                {finding.places.join(", ")}
+                                {finding.more > 0 && ` and ${finding.more} more`}
+                            </p>
+                        )}
+                    </div>
+                </li>
+            ))}
+        </ul>
+    );
+}
