@@ -122,13 +122,13 @@ impl TestedEngine {
         matches!(self, Self::RedisDocker | Self::FirebirdDocker | Self::SqliteDocker)
     }
 
-    /// Whether this fault is possible on a node of this role. On a volume, only the primary runs a database,
-    /// and the log of the volume uses the same port as the calls between agents.
+    /// Whether this fault is possible on a node of this role. On a volume, only the primary runs a database.
+    /// Only PostgreSQL's log has a port of its own: the others use that of the calls between agents.
     #[must_use]
     pub fn supports(self, kind: FaultKind, role: FaultTarget) -> bool {
         let on_volume = !self.replicates_itself();
         match kind {
-            FaultKind::ReplicationCut => !on_volume,
+            FaultKind::ReplicationCut => self == Self::Postgres,
             FaultKind::CantStart if on_volume => role == FaultTarget::Primary,
             FaultKind::CantStart => role != FaultTarget::Cluster,
             FaultKind::ReaderInTheWay => !on_volume && role == FaultTarget::Standby,
