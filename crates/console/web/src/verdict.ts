@@ -35,10 +35,9 @@ export function alarmsOf(status: Status): TroubleView[] {
 }
 
 /** The agent's verdict, with the running duration of an outage. */
-export function verdictOf({ verdict: { tone, headline, todo, since_ms } }: Status, now: number): Verdict {
+export function verdictOf({ verdict: said }: Pick<Status, "verdict">, now: number): Verdict {
+    if (!said) return verdict("unknown", "The state of the cluster is unknown.", "Run `trine status`.");
+    const { tone, headline, todo, since_ms } = said;
     const since = since_ms ? `Writes stopped ${duration(Math.max(0, now - since_ms))} ago. ` : "";
     return verdict(tone, headline, since + todo);
 }
-
-/** A database that refuses new clients may still commit for the old ones. */
-export const takesWrites = (status: Status) => status.writable && !status.verdict.since_ms;

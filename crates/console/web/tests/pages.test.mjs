@@ -188,7 +188,7 @@ test("a pending update is shown", async (t) => {
     await page.getByRole("row", { name: /^n3 .* 18.4 The update to 18.6 is pending/ }).waitFor();
 });
 
-test("each kind of alarm has its own runbook, without the marks of Markdown", async (t) => {
+test("each kind of alarm has its own runbook, whose links open in the page", async (t) => {
     const { page, server } = await open(t, { scenario: "degraded" });
     const manual = readFileSync(new URL("../../../../docs/alarms.md", import.meta.url), "utf8");
     const kinds = Object.keys(JSON.parse(readFileSync(new URL("../src/remedies.json", import.meta.url))));
@@ -199,10 +199,14 @@ test("each kind of alarm has its own runbook, without the marks of Markdown", as
         const alarm = page.getByRole("article", { name: `Alarm: ${kind}`, exact: true });
         const text = await alarm.locator(".runbook").textContent();
         // The words with which the section begins, after its line about the severity.
-        const [, words] = /\*\n\n([^`[\n]*)/.exec(manual.split(`\n### ${kind}\n`)[1]);
+        const [, words] = /^(?:\n\*.*\n)?\n([^`[\n]*)/.exec(manual.split(`\n### ${kind}\n`)[1]);
         assert.ok(text.includes(words), `${kind}: ${text}`);
         assert.doesNotMatch(text, /\]\(|`|\|---|###/, kind);
     }
+    const runbook = page.getByRole("article", { name: "Alarm: disk-nearly-full" }).locator(".runbook");
+    await runbook.getByText("Runbook").click();
+    await runbook.getByRole("button", { name: "disk-filling" }).click();
+    await runbook.getByRole("row", { name: /^temporary files/ }).waitFor();
 });
 
 test("a page claims nothing about what it has not read", async (t) => {

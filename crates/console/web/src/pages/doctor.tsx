@@ -8,7 +8,7 @@ import { count, exactTime, list, sentence } from "../format";
 import { status } from "../state/cluster";
 import { Command, Headline, Prose, withCode } from "../ui/parts";
 import { Shape } from "../ui/shape";
-import { type Tone, type Verdict, verdict } from "../verdict";
+import { type Tone, type Verdict, verdict, verdictOf } from "../verdict";
 import { AfterLogin } from "./login";
 
 const SEVERITIES: Record<FindingSeverity, [Tone, string]> = {
@@ -34,16 +34,18 @@ function describe(last: Examination | null): Verdict {
     const { found } = last;
     if (found instanceof ApiFailure)
         return verdict("unknown", "The nodes could not be examined.", sentence(found.message));
-    const when = `${list(found.examined) || "No node"}: examined on ${exactTime(last.atMs)}.`;
+    const when = `It examined ${list(found.examined) || "no node"} on ${exactTime(last.atMs)}.`;
     if (last.situation !== situation())
-        return verdict("unknown", "The cluster has changed since this examination.", when);
+        return verdict("unknown", "The cluster has changed since doctor ran.", when);
     const counts = Object.entries(SEVERITIES).flatMap(([severity, [tone, name]]) => {
         const number = found.findings.filter((finding) => finding.severity === severity).length;
         return number > 0 ? { tone, text: count(number, name) } : [];
     });
     const headline = `Doctor has found ${list(counts.map(({ text }) => text)) || "nothing"}.`;
-    const said = found.verdict.tone === "good" ? "" : ` ${found.verdict.headline} ${found.verdict.todo}`;
-    return verdict(counts[0]?.tone ?? found.verdict.tone, headline, when + said);
+    const said = verdictOf(found, last.atMs);
+    // The top of the page has the present verdict. Doctor's may be newer.
+    const isNews = said.tone !== "good" && said.headline !== status.value?.verdict?.headline;
+    return verdict(counts[0]?.tone ?? said.tone, headline, isNews ? `${when} ${said.headline}` : when);
 }
 
 function Doctor() {

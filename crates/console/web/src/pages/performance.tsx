@@ -12,7 +12,7 @@ import { events, now, servedBy, status } from "../state/cluster";
 import { changeQuery, hrefOf, place } from "../state/route";
 import { visit } from "../state/successor";
 import { Choice, Headline } from "../ui/parts";
-import { type Verdict, takesWrites, verdict } from "../verdict";
+import { type Verdict, verdict } from "../verdict";
 
 /** The figures of the last minute would hide an outage that has just begun. */
 const NO_WRITES = verdict("unknown", "No new client is known to commit.", "The charts show the past.");
@@ -22,7 +22,7 @@ export function PerformancePage() {
     const range: RangeName = asked === "day" || asked === "minutes" ? asked : "hour";
     const measured = useHistory(range, CHARTS);
     const marks = marksOf(measured);
-    const isWritten = !!status.value && takesWrites(status.value);
+    const isWritten = status.value?.writable;
     const primary = status.value?.primary;
     const isElsewhere = isWritten && primary && primary !== servedBy.value;
     return (

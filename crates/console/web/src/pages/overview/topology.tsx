@@ -7,7 +7,6 @@ import { count, list } from "../../format";
 import { roleOf, stateOf, zoneOf } from "../../ui/node-state";
 import { Shape } from "../../ui/shape";
 import { useWidth } from "../../ui/width";
-import { takesWrites } from "../../verdict";
 import { Arrows } from "./arrows";
 import { type Flow, flowTo, isSource } from "./flow";
 
@@ -61,7 +60,7 @@ function Zone({ node, known, flow }: { node: NodeStatus; known: Status; flow: Fl
 
 function duty(node: NodeStatus, known: Status): string {
     if (isSource(known, node)) {
-        if (!takesWrites(known)) return "New clients can't write";
+        if (!known.writable) return "New clients can't write";
         const sessions = known.nodes.reduce((sum, n) => sum + n.sessions.writer, 0);
         return `Takes writes of ${count(sessions, "session")}`;
     }
