@@ -4,7 +4,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { launch, logIn } from "./tests/browser.mjs";
+import { launch, logIn, useOtherBuild } from "./tests/browser.mjs";
 import { consoleOf, read, settled, trine } from "./tests/local-cluster.mjs";
 import { PATIENCE_MS } from "./tests/target.mjs";
 
@@ -19,6 +19,7 @@ const browser = await launch();
 async function take(name, place, text) {
     const { url, token } = consoleOf((await read("/v1/status", standby)).primary);
     const page = await browser.newPage({ viewport: { width: 1280, height: 900 }, timezoneId: "UTC" });
+    await useOtherBuild(page);
     await logIn(page, url(), token);
     await page.goto(`${url()}/#/${place}`);
     await page.locator("main", { hasText: text }).waitFor({ timeout: 2 * PATIENCE_MS });
@@ -37,7 +38,7 @@ const local = (verb) => `"$TRINE_BIN" local ${verb}-node ${primary} --dir "$CONS
 const fault = `sleep 20; ${local("kill")}; sleep 100; ${local("start")}`;
 const drill = trine("drill", "--yes", "--aim", "60", "--run", fault);
 await setTimeout(60_000);
-await take("failover-overview", "overview", /needs you(?!.*Just now)/s);
+await take("failover-overview", "overview", /Runbook(?!.*Just now)/s);
 await take("failover-timeline", "timeline", /Failover from/);
 await take("failover-performance", "performance?range=minutes", /Commits (take|are)/);
 await drill;

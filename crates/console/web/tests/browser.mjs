@@ -41,6 +41,13 @@ export function launch() {
     });
 }
 
+/** A real node serves the console that it was compiled with. `CONSOLE_DIST` names another one. */
+export async function useOtherBuild(pageOrContext) {
+    const dist = process.env.CONSOLE_DIST;
+    for (const file of dist ? ["app.js", "app.css"] : [])
+        await pageOrContext.route(`**/assets/${file}`, (route) => route.fulfill({ path: `${dist}/${file}` }));
+}
+
 /** Logs a page in at a node, before it opens the console. */
 export async function logIn(page, url, token) {
     const answer = await page.request.post(`${url}/v1/login`, { data: { token } });

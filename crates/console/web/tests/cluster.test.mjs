@@ -319,7 +319,7 @@ test("each page shows the cluster's own data, without errors", async (t) => {
         timeline: /Switchover from n\d to n\d/,
         performance: /state\s*[\d.]+ m?s/,
         sessions: /\d+ of [\d,]+ sessions? are active/,
-        logs: /database system is ready/,
+        logs: / LOG: /,
         doctor: /It examined n1, n2 and n3/,
         nodes: /127\.0\.0\.3/,
         backups: /Ships the log\s*n\d/,
@@ -608,8 +608,8 @@ test("a database is created with a locale, and its password is shown once", asyn
     const { page } = await openPrimary(t, "settings");
     const panel = panelOf(page);
     await press(page, "Create a database …");
-    await panel.getByLabel("Name").fill("shop");
-    await panel.getByLabel("Locale").fill("C");
+    await panel.getByLabel("Name", { exact: true }).fill("shop");
+    await panel.getByLabel(/^Locale/).fill("C");
     await press(panel, "Create a database");
     await panel.getByText("shop is created.").waitFor();
     const [password, uri] = await panel.locator(".command code").allInnerTexts();

@@ -4,7 +4,7 @@ import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 
 import { FakeServer, TOKEN } from "../fake-server.mjs";
-import { launch, logIn } from "./browser.mjs";
+import { launch, logIn, useOtherBuild } from "./browser.mjs";
 
 /** How long the page may take to show something. An alarm needs a minute, and the machine may be busy. */
 export const PATIENCE_MS = 180_000;
@@ -28,10 +28,7 @@ export async function open(
     const server = real ?? (await new FakeServer({ scenario }).start());
     prepare?.(server);
     const context = await browser.newContext({ viewport: { width: 1280, height: 860 }, ...options });
-    // A real node serves the console that it was compiled with. This tries another one without compiling.
-    const dist = real && process.env.CONSOLE_DIST;
-    for (const file of dist ? ["app.js", "app.css"] : [])
-        await context.route(`**/assets/${file}`, (route) => route.fulfill({ path: `${dist}/${file}` }));
+    if (real) await useOtherBuild(context);
     const page = await context.newPage();
     context.setDefaultTimeout(real ? PATIENCE_MS : PATIENCE_MS / 3);
     const problems = [];

@@ -16,6 +16,8 @@ const RECENT_S = 60;
 /** Above this share of their time, the processors let everything wait. In percent. */
 const FULL = 90;
 
+const USUAL = "That is usual for the time that the charts show.";
+
 interface Level {
     name: string;
     recent: number;
@@ -49,7 +51,7 @@ export function judgeCommits(measured: Measured): Verdict | null {
         return {
             tone: "good",
             headline: `Commits take about ${ms(whole.recent)}.`,
-            todo: "That is as usual.",
+            todo: USUAL,
         };
     }
     return {
@@ -69,7 +71,7 @@ export function judgeProbes({ times, metrics }: Measured): Verdict | null {
         headline: `From here, a ${probe.name} take about ${ms(probe.recent)}.`,
         todo: isSlow
             ? `They usually take ${ms(probe.usual)}. The primary's page shows where the time goes.`
-            : "That is as usual.",
+            : USUAL,
     };
 }
 

@@ -142,7 +142,7 @@ function Programs({ all }: { all: Row[] }) {
     const largest = [...groups].sort(([, a], [, b]) => b.length - a.length).slice(0, MAX_PROGRAMS);
     return (
         <Section title="Connections by program">
-            <p>{connections().map(({ text }) => `${text} `)}</p>
+            <p>{connections().map(({ text }) => `${text} `)}The table leaves out trine's own.</p>
             {largest.length > 0 && (
                 <Table
                     columns={["Program", "Sessions", "Idle"]}
