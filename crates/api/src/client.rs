@@ -1,6 +1,7 @@
 //! The API client. It asks several nodes and returns the first good answer.
 
 mod applications;
+mod backups;
 mod error;
 mod members;
 mod rotation;
@@ -25,9 +26,9 @@ use trine_platform::Network;
 use crate::json::uris::percent_encode;
 use crate::routes::LoginLink;
 use crate::{
-    Accepted, ApiError, AvailabilityReport, BackupRequest, BackupStatus, DrillStatus, ErrorCode, EventView,
-    Events, Findings, FinishedDrill, Month, NotificationTest, ReplicaInstructions, ReplicaReport,
-    ReplicaToken, Request, Status, Uris,
+    Accepted, ApiError, AvailabilityReport, DrillStatus, ErrorCode, EventView, Events, Findings,
+    FinishedDrill, Month, NotificationTest, ReplicaInstructions, ReplicaReport, ReplicaToken, Request,
+    Status, Uris,
 };
 
 pub use error::ClientError;
@@ -170,9 +171,14 @@ impl Client {
         self.post_to_any("/v1/drills", json_body(drill)?, QUICK_RESPONSE_TIMEOUT).await
     }
 
-    /// Asks the first node that answers for a base backup. Returns when the node has accepted the request.
-    pub async fn start_backup(&self, request: &BackupRequest) -> Result<BackupStatus, ClientError> {
-        self.post_to_any("/v1/backup", json_body(request)?, RESPONSE_TIMEOUT).await
+    /// Returns lines of a node's log.
+    pub async fn logs(&self, query: &crate::LogQuery) -> Result<crate::LogLines, ClientError> {
+        let crate::LogQuery { node, log, lines, after, contains } = query;
+        let log = if *log == crate::LogKind::Agent { "agent" } else { "database" };
+        let mut path = format!("/v1/logs?node={node}&log={log}&contains={}", percent_encode(contains));
+        path.extend(lines.map(|lines| format!("&lines={lines}")));
+        path.extend(after.map(|after| format!("&after={after}")));
+        self.get_any(&path, RESPONSE_TIMEOUT, |_| true).await
     }
 
     /// Sends a read replica's report to the first node that answers. Each node needs the report, so use one

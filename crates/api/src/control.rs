@@ -7,11 +7,12 @@ use crate::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates,
     DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, GrantRequest,
-    Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NodeHealth,
-    NotificationTest, Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview,
-    RestoreQuery, RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan,
-    SettingsRequest, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
-    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
+    HoldRequest, HoldView, LogLines, LogQuery, Logout, MembersAnswer, MembersRequest, MetricsHistory,
+    MetricsText, Month, MoveTotals, NodeHealth, NotificationTest, Preview, RebuildRequest,
+    ReplicaInstructions, ReplicaReport, Request, RestartRequest, RestorePreview, RestoreQuery,
+    RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan, SettingsRequest,
+    SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest, TokenRecord,
+    TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 
 /// The agent, as the API sees it.
@@ -54,6 +55,36 @@ pub trait Control: NodeHealth {
     /// # Errors
     /// [`ApiError`]: too few voters answer.
     async fn rollout(&self, revision: u64) -> Result<RolloutStatus, ApiError>;
+
+    /// Orders restarts of databases, which the rollout carries out. Asks consensus.
+    ///
+    /// # Errors
+    /// [`ApiError`] says why a node can't restart now.
+    async fn restart(&self, request: RestartRequest, actor: Actor) -> Result<RolloutStatus, ApiError>;
+
+    /// Asks a node for lines of a log.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the node does not answer, or can't read the file.
+    async fn logs(&self, query: LogQuery) -> Result<LogLines, ApiError>;
+
+    /// Adds a hold to the store.
+    ///
+    /// # Errors
+    /// [`ApiError`]: the name is taken, nothing is there to keep, or the store fails.
+    async fn add_hold(&self, request: HoldRequest) -> Result<HoldView, ApiError>;
+
+    /// Removes a hold from the store.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is no such hold, or the store fails.
+    async fn remove_hold(&self, name: String) -> Result<(), ApiError>;
+
+    /// Deletes a named backup.
+    ///
+    /// # Errors
+    /// [`ApiError`]: there is no such backup, a hold keeps it, or the store fails.
+    async fn delete_backup(&self, name: String) -> Result<(), ApiError>;
 
     /// Waits for an event with a number greater than `after`. The future may be dropped at any time.
     async fn new_events(&self, after: u64);

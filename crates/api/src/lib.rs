@@ -37,13 +37,14 @@ pub use health_server::HealthServer;
 pub use json::activity::{Activity, EndSessionRequest, NodeActivity};
 pub use json::applications::{ApplicationAnswer, ApplicationOutcome, ApplicationRequest, GrantRequest};
 pub use json::backups::{
-    BackupCatalog, BackupList, BackupView, HoldView, RecoveryWindowView, RestorePointView, RestorePreview,
-    RestoreQuery, RestoreSummary, TestRestoreView,
+    BackupCatalog, BackupList, BackupView, HoldRequest, HoldView, NamedObject, RecoveryWindowView,
+    RestorePointView, RestorePreview, RestoreQuery, RestoreSummary, TestRestoreView,
 };
 pub use json::drill_report::{DrillReport, DrillSessionCounts, DrillStepResult, VerifiedRows};
 pub use json::drill_status::{DrillState, DrillStatus, DrillStepStatus, FinishedDrill};
 pub use json::events::{EventView, Events};
 pub use json::findings::{ClusterFinding, FindingSeverity, Findings};
+pub use json::logs::{LogKind, LogLines, LogQuery};
 pub use json::members::{MemberChange, MembersAnswer, MembersRequest};
 pub use json::metrics::{MetricsHistory, MetricsText};
 pub use json::notifications::{NotificationTest, TargetAnswer};
@@ -52,8 +53,9 @@ pub use json::replicas::{
     AutoscalingStatus, ReplicaInstructions, ReplicaReport, ReplicaState, ReplicaStatus, ReplicaToken,
 };
 pub use json::requests::{Accepted, ApiError, ErrorCode, LossEstimate, Request};
+pub use json::resources::{NodeResources, Usage};
 pub use json::restraints::{Restraint, RestraintRequest};
-pub use json::rollout::RolloutStatus;
+pub use json::rollout::{RestartRequest, RolloutStatus};
 pub use json::rotation::{
     CertificateRotation, CertificateView, ClusterCertificates, NodeTlsFiles, Rotated, SecretKind,
     SecretRotation,
@@ -73,7 +75,7 @@ pub use json::switchover::{
     SwitchoverRequest,
 };
 pub use json::tokens::{ChangedToken, TokenList, TokenRequest, TokenRole, TokenView};
-pub use json::troubles::TroubleView;
+pub use json::troubles::{ClusterVerdict, Tone, TroubleView};
 pub use json::upgrade::{
     NodeVersions, ProgramVersions, UPGRADE_STEPS, UpgradeAction, UpgradeOrder, UpgradePlan, UpgradeRequest,
     UpgradeStage, UpgradeStatus,

@@ -68,8 +68,13 @@ impl MonthRecord {
             start = minutes.end;
             report.days.push(self.count_day(minutes, now, summary, &mut outages));
         }
-        let known = summary.up_minutes + summary.down_minutes;
-        summary.percent = (known > 0).then(|| summary.up_minutes as f64 * 100.0 / known as f64);
+        // The present minute has no verdict yet, but its seconds count.
+        let present = Some(now).filter(|now| counted.contains(now)).map(|now| self.minute(now));
+        let present = present.map_or(0, |record| (record.written | record.waited).count_ones());
+        let known = 60 * (summary.up_minutes + summary.down_minutes) + u64::from(present);
+        // A database that accepts connections and no writes is not available.
+        let down = summary.seconds_without_writes.max(60 * summary.down_minutes);
+        summary.percent = (known > 0).then(|| known.saturating_sub(down) as f64 * 100.0 / known as f64);
         report.outages = outages.finish();
         report
     }
@@ -156,7 +161,7 @@ mod tests {
             up_minutes: 1,
             down_minutes: 1,
             unknown_minutes: 0,
-            percent: Some(50.0),
+            percent: Some(6100.0 / 123.0),
             seconds_without_writes: 62,
             planned_seconds: 1,
         };

@@ -15,7 +15,8 @@ pub struct AvailabilitySummary {
     pub down_minutes: u64,
     /// The minutes in which no node probed.
     pub unknown_minutes: u64,
-    /// The share of `up_minutes` in the known minutes, in percent. `None`: no minute is known.
+    /// The share of the known minutes that is not in `down_minutes` or `seconds_without_writes`, in percent.
+    /// `None`: no minute is known.
     pub percent: Option<f64>,
     /// The seconds in which writes waited or failed, and none was acknowledged. Without `planned_seconds`.
     pub seconds_without_writes: u64,

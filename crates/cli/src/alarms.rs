@@ -1,6 +1,6 @@
 //! `trine alarms`: shows what is wrong with the cluster and what is known about it, and acknowledges alarms.
 
-use trine_api::{Request, Status, TroubleView};
+use trine_api::{ClusterVerdict, Request, Status, Tone, TroubleView};
 use trine_protocol::{AlarmKind, TroubleSeverity};
 
 use crate::args;
@@ -40,6 +40,23 @@ async fn acknowledge(args: &args::AcknowledgeArgs) -> CliResult {
         print::line(print::inline(&text));
     }
     Ok(())
+}
+
+/// Formats the agent's verdict. It says what to do only if a person is needed.
+pub(crate) fn verdict(verdict: Option<&ClusterVerdict>, colors: Colors, width: usize) -> Vec<String> {
+    let Some(ClusterVerdict { tone, headline, todo, since_ms }) = verdict else { return Vec::new() };
+    let since =
+        since_ms.map(|ms| format!(" Writes stopped at {}.", local_time::from_ms(ms))).unwrap_or_default();
+    let paint = match tone {
+        Tone::Good => Colors::good,
+        Tone::Bad => Colors::bad,
+        Tone::Warn => Colors::warning,
+        Tone::Busy | Tone::Unknown => Colors::bold,
+    };
+    let headline =
+        print::wrap(&format!("{headline}{since}"), width, 2).into_iter().map(|line| paint(colors, &line));
+    let todo = matches!(tone, Tone::Warn | Tone::Bad).then(|| print::wrap(&format!("→ {todo}"), width, 2));
+    headline.chain(todo.into_iter().flatten()).collect()
 }
 
 /// Formats the troubles for `trine status`: one short paragraph for each. Those that need a person most come
@@ -82,16 +99,13 @@ fn details(t: &TroubleView, colors: Colors) -> Vec<String> {
         let wrapped = print::wrap(text, WIDTH - 2, 2);
         lines.extend(wrapped.iter().map(|line| format!("  {}", colors.dim(line))));
     };
+    below(AlarmKind::of(&t.id).facts().title);
     below(&format!("{}, {}, {}", t.id, t.severity, state_of(t)));
     for (name, value) in &t.evidence {
         below(&format!("{name}: {value}"));
     }
     for check in t.checks.iter().filter(|check| !check.ok) {
         below(&format!("{}, seen from {}: {}", check.check, check.node, check.text));
-    }
-    if !t.checks.is_empty() {
-        let good = t.checks.iter().filter(|check| check.ok).count();
-        below(&format!("{good} of {} checks are good", t.checks.len()));
     }
     below(&AlarmKind::of(&t.id).remedy(t.about.as_ref()));
     below(&format!("what to do: {}", trine_notify::runbook(&t.id)));
@@ -181,7 +195,7 @@ mod tests {
             "under investigation since",
             "report of n2: follows epoch 4",
             "database n2, seen from n1: connection refused",
-            "1 of 2 checks are good",
+            "A standby is lost",
             "If a rebuild is in progress, wait.",
             "what to do: /usr/share/doc/trine/docs/alarms.md#standby-lost\n",
         ] {

@@ -63,8 +63,8 @@ pub(crate) async fn user(command: UserCommand) -> CliResult {
 
 pub(crate) async fn database(command: DatabaseCommand) -> CliResult {
     match command {
-        DatabaseCommand::Create { owner, args } => {
-            with_password(CreateDatabase { name: args.named.name.clone(), owner }, &args).await
+        DatabaseCommand::Create { owner, locale, args } => {
+            with_password(CreateDatabase { name: args.named.name.clone(), owner, locale }, &args).await
         }
         DatabaseCommand::Drop(args) => send(DropDatabase { name: args.name.clone() }, None, &args).await,
         DatabaseCommand::List(target) => {

@@ -29,8 +29,8 @@ use clap::{Parser, Subcommand};
 
 pub(crate) use applications::{DatabaseCommand, LoginArgs, NamedArgs, Right, TopArgs, UserCommand};
 pub(crate) use backup::{
-    BackupArgs, BackupCommand, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo, ShowBackupArgs,
-    StoreArgs, VerifyBackupArgs,
+    BackupArgs, BackupCommand, CreateBackupArgs, DeleteBackupArgs, KeyFileArgs, RestoreArgs, RestoreTo,
+    ShowBackupArgs, StoreArgs, StoreOrApiArgs, VerifyBackupArgs,
 };
 pub(crate) use check::CheckArgs;
 pub(crate) use clone::{CloneArgs, CloneCommand, CloneFilesArgs, CloneStatusArgs};
@@ -46,10 +46,10 @@ pub(crate) use members::{
 };
 pub(crate) use observe::{
     AcknowledgeArgs, AlarmsArgs, AlarmsCommand, AvailabilityArgs, ConsoleArgs, DoctorArgs, EventsArgs,
-    NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs,
+    LogsArgs, NotifyCommand, NotifyTestArgs, StatusArgs, VerifyArgs,
 };
 pub(crate) use operate::{
-    DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, SwitchoverArgs,
+    DrillArgs, FailoverArgs, NodeArgs, NodeCommand, PauseArgs, RequestArgs, RestartArgs, SwitchoverArgs,
 };
 pub(crate) use replica::ReplicaArgs;
 pub(crate) use rotate::{IssuerArgs, NewSecretArgs, PasswordOwner, RotateCommand};
@@ -78,7 +78,7 @@ TRINE_TOKEN, or use --dir for a local cluster. Durations take units: 500ms, 30s,
 
 Exit codes: 0 success, 1 failure, 2 usage error, 3 refused for safety.";
 
-/// A group of three: a highly available database of three machines in three zones.
+/// Highly available PostgreSQL, MySQL, MariaDB or any other database, on three machines.
 #[derive(Debug, Parser)]
 #[command(name = "trine", version = env!("TRINE_VERSION"))]
 #[command(max_term_width = 100)]
@@ -121,6 +121,7 @@ pub(crate) enum CliCommand {
     #[command(subcommand)]
     Disk(DiskCommand),
     /// Show the state of the cluster
+    #[command(alias = "list")]
     Status(StatusArgs),
     /// Show what is wrong with the cluster, and what is known about it
     #[command(long_about = ALARMS_HELP)]
@@ -133,6 +134,9 @@ pub(crate) enum CliCommand {
     Notify(NotifyCommand),
     /// Show the cluster's decisions, with the evidence
     Events(EventsArgs),
+    /// Show, search or follow the log of a node's database or agent
+    #[command(alias = "log")]
+    Logs(LogsArgs),
     /// Show the sessions of all nodes, what they wait for, and the costliest statements
     Top(TopArgs),
     /// Show the address of the web console, with a link that logs you in
@@ -147,6 +151,9 @@ pub(crate) enum CliCommand {
     Failover(FailoverArgs),
     /// Stop the primary cleanly, and hand over to another node: clients wait, none is refused
     Switchover(SwitchoverArgs),
+    /// Restart the database of one node, or of all nodes in turn
+    #[command(long_about = operate::RESTART_HELP, alias = "reboot")]
+    Restart(RestartArgs),
     /// Promote a second site, or perform the cutover of a migration
     #[command(long_about = site::PROMOTE_HELP)]
     Promote(PromoteArgs),
@@ -177,17 +184,17 @@ pub(crate) enum CliCommand {
     Unset(UnsetArgs),
     /// Set the keys of a file, and unset all others
     Apply(ApplyArgs),
-    /// Pause automatic repair for a time, or until `trine resume`
+    /// Pause automatic repair for a time, or until `trine resume`; failovers still happen
     Pause(PauseArgs),
     /// Resume automatic repair after a pause, and end caution
     Resume(RequestArgs),
     /// Keep the primary and the readers out of a zone for a time
     #[command(subcommand)]
     Zone(ZoneCommand),
-    /// Cancel the rebuild, switchover or failover that is under way
+    /// Cancel the rebuild, restart, switchover or failover that is under way
     Cancel(RequestArgs),
     /// Take a base backup now, or inspect the backups
-    #[command(long_about = BACKUP_HELP)]
+    #[command(long_about = BACKUP_HELP, alias = "snapshot")]
     Backup(BackupArgs),
     /// Restore to a point in time (PITR) from the store, into a new cluster or in place
     #[command(long_about = RESTORE_HELP)]

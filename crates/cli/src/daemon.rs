@@ -136,7 +136,10 @@ pub(crate) fn prepare_process(config: &Config) -> CliResult {
             config.volume.as_ref().map_or(LARGE_BUFFER, |_| LARGE_VOLUME_BUFFER),
         );
     }
-    start_log_rotation(config.dir.join("log")).map_err(|e| Failure::with_cause("can't start a thread", &e))
+    let logs = config.dir.join("log");
+    log::copy_to(logs.join("agent.log"))
+        .and_then(|()| start_log_rotation(logs))
+        .map_err(|e| Failure::with_cause("can't start a thread", &e))
 }
 
 /// Starts a runtime with threads of this name and priority.
@@ -155,7 +158,7 @@ pub(crate) fn start_runtime(name: &str, priority: ThreadPriority) -> CliResult<R
         .map_err(|e| Failure::with_cause("can't start", &e))
 }
 
-/// The log files that grow all the time: those of a local cluster's agent, of the database, and of its guard.
+/// The log files that grow all the time: those of the agent, of the database, and of its guard.
 const LOGS: [&str; 3] = ["agent.log", "database.log", "guard.log"];
 
 /// Rotates large log files. This runs on its own thread, because the disk may hang.

@@ -5,7 +5,7 @@ use trine_protocol::NodeName;
 
 use crate::args;
 use crate::connect;
-use crate::failure::CliResult;
+use crate::failure::{CliResult, Failure};
 use crate::print::{self, Colors};
 
 const WIDTH: usize = 80;
@@ -20,12 +20,16 @@ pub(crate) async fn doctor(args: &args::DoctorArgs) -> CliResult {
     } else {
         print::line(lines(&found, Colors::stdout()).join("\n"));
     }
-    Ok(())
+    match found.findings.iter().any(|finding| finding.severity == FindingSeverity::Critical) {
+        true => Err(Failure::failed("the cluster has a critical problem")),
+        false => Ok(()),
+    }
 }
 
 /// Formats the findings as lines of at most [`WIDTH`] characters.
 fn lines(found: &Findings, colors: Colors) -> Vec<String> {
-    let mut lines = Vec::new();
+    let mut lines = crate::alarms::verdict(found.verdict.as_ref(), colors, WIDTH);
+    lines.extend(found.verdict.as_ref().map(|_| String::new()));
     for finding in &found.findings {
         lines.extend(describe(finding, false, colors));
         lines.push(String::new());
@@ -34,8 +38,9 @@ fn lines(found: &Findings, colors: Colors) -> Vec<String> {
         let n = found.findings.iter().filter(|f| f.severity == severity).count();
         (n > 0).then(|| format!("{n} {word}{}", if n == 1 { "" } else { "s" }))
     };
-    let counts: Vec<String> = count(FindingSeverity::Warning, "warning")
+    let counts: Vec<String> = count(FindingSeverity::Critical, "critical problem")
         .into_iter()
+        .chain(count(FindingSeverity::Warning, "warning"))
         .chain(count(FindingSeverity::Note, "note"))
         .collect();
     let counts = if counts.is_empty() { "nothing found".to_owned() } else { counts.join(", ") };
@@ -46,6 +51,7 @@ fn lines(found: &Findings, colors: Colors) -> Vec<String> {
 /// `is_list`: each place begins a line. Its further lines are statements to paste, and are not wrapped.
 pub(crate) fn describe(f: &ClusterFinding, is_list: bool, colors: Colors) -> Vec<String> {
     let (word, colored) = match f.severity {
+        FindingSeverity::Critical => ("critical", colors.bad("critical")),
         FindingSeverity::Warning => ("warning", colors.warning("warning")),
         FindingSeverity::Note => ("note", colors.dim("note")),
     };
@@ -97,7 +103,7 @@ mod tests {
     fn everything_fits_80_columns() {
         let findings = vec![finding(FindingSeverity::Warning, 20), finding(FindingSeverity::Note, 1)];
         let examined = vec!["n1".parse().unwrap(), "n2".parse().unwrap()];
-        let lines = lines(&Findings { findings, examined }, Colors::none());
+        let lines = lines(&Findings { findings, examined, verdict: None }, Colors::none());
         for line in &lines {
             assert!(line.chars().count() <= WIDTH, "{line}");
         }
@@ -118,7 +124,7 @@ mod tests {
     #[test]
     fn that_nothing_was_found_is_said() {
         let examined = vec!["n1".parse().unwrap()];
-        let lines = lines(&Findings { findings: Vec::new(), examined }, Colors::none());
+        let lines = lines(&Findings { findings: Vec::new(), examined, verdict: None }, Colors::none());
         assert_eq!(lines, ["nothing found; examined n1"]);
     }
 }

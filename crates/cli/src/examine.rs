@@ -17,7 +17,7 @@ pub(crate) async fn examine(args: &ExamineArgs) -> CliResult {
     if args.json {
         print::json(&json!({ "findings": findings }));
     } else {
-        for Finding { severity, what, places, more, why, remedy } in findings {
+        for Finding { severity, what, places, more, why, remedy, .. } in findings {
             let severity =
                 if severity == Severity::Warning { FindingSeverity::Warning } else { FindingSeverity::Note };
             let finding = ClusterFinding { severity, what, nodes: Vec::new(), places, more, why, remedy };

@@ -22,13 +22,25 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Configure", &["settings", "set", "unset", "apply"]),
     (
         "Watch",
-        &["status", "alarms", "events", "top", "availability", "console", "doctor", "verify", "notify"],
+        &[
+            "status",
+            "alarms",
+            "events",
+            "logs",
+            "top",
+            "availability",
+            "console",
+            "doctor",
+            "verify",
+            "notify",
+        ],
     ),
     (
         "Operate",
         &[
             "switchover",
             "failover",
+            "restart",
             "node",
             "zone",
             "pause",

@@ -4,7 +4,8 @@
 //! threads that renew leases and fence the node. Lines that do not fit into the queue are counted, and the
 //! log shows their number when it works again.
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal, Seek as _, SeekFrom, Write};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, OnceLock};
@@ -13,6 +14,8 @@ use std::time::Duration;
 use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::format::{DefaultFields, FormatFields, Writer};
+use tracing_subscriber::fmt::writer::{MakeWriterExt as _, OptionalWriter};
+use trine_engine_core::common::safe_fs;
 
 /// The environment variable with the log filter, for example `info`. The format is that of `RUST_LOG`.
 pub(crate) const FILTER_VARIABLE: &str = "TRINE_LOG";
@@ -34,6 +37,9 @@ const MAX_QUEUED_LINES: usize = 4096;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
 static LOG: OnceLock<Log> = OnceLock::new();
+
+/// The copy in a file. It has a thread of its own, so that the journal still hears of a hung disk.
+static COPY: OnceLock<Log> = OnceLock::new();
 
 enum Message {
     Line(Vec<u8>),
@@ -131,11 +137,36 @@ pub(crate) fn start() -> io::Result<()> {
         .with_ansi(io::stderr().is_terminal())
         .with_writer({
             let log = log.clone();
-            move || log.clone()
+            (move || log.clone()).and(|| OptionalWriter::from(COPY.get().cloned()))
         })
         .init();
     let _ = LOG.set(log);
     Ok(())
+}
+
+/// Also writes the log to a file, which `trine logs` reads, unless stderr is this file.
+pub(crate) fn copy_to(path: PathBuf) -> io::Result<()> {
+    let identity = |found: rustix::fs::Stat| (found.st_dev, found.st_ino);
+    if rustix::fs::stat(&path).map(identity) != rustix::fs::fstat(io::stderr()).map(identity) {
+        let _ = COPY.set(Log::new(LogFile(path))?);
+    }
+    Ok(())
+}
+
+/// Is opened for each line, because its directory may not exist yet, and its disk may have to be unmounted.
+struct LogFile(PathBuf);
+
+impl Write for LogFile {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        safe_fs::create_missing(&self.0, 0o600, None)?;
+        let mut file = safe_fs::open_for_update(&self.0)?;
+        file.seek(SeekFrom::End(0))?;
+        file.write(line)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// Repeats the directives of a filter for the [`CRATES`] that they mean.
@@ -151,7 +182,7 @@ fn with_crates(filter: &str) -> String {
 
 /// Writes the last lines before the process ends, unless the log hangs.
 pub(crate) fn finish() {
-    if let Some(log) = LOG.get() {
+    for log in [&LOG, &COPY].into_iter().filter_map(OnceLock::get) {
         let _ = log.flush(FLUSH_TIMEOUT);
     }
 }

@@ -28,6 +28,7 @@ mod init;
 mod local;
 mod local_time;
 mod log;
+mod logs;
 mod members;
 mod notify;
 mod place;
@@ -137,7 +138,11 @@ async fn run_async(command: CliCommand) -> CliResult {
         CliCommand::Check(args) => check::check(&args).await,
         CliCommand::Disk(command) => disk::run(&command),
         CliCommand::Adopt(args) => daemon::adopt(&args).await,
-        CliCommand::Status(args) => status::status(&args).await,
+        CliCommand::Status(args) | CliCommand::Node(NodeCommand::List(args)) => status::status(&args).await,
+        CliCommand::Logs(args) => logs::logs(&args).await,
+        CliCommand::Restart(args) | CliCommand::Node(NodeCommand::Restart(args)) => {
+            rollout::restart(&args).await
+        }
         CliCommand::Alarms(args) => alarms::alarms(&args).await,
         CliCommand::Notify(NotifyCommand::Test(args)) => notify::test(&args).await,
         CliCommand::Availability(args) => availability::availability(&args).await,

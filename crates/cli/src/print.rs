@@ -6,6 +6,8 @@ use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 use std::sync::LazyLock;
 
+pub(crate) use trine_protocol::format_bytes as bytes;
+
 /// Stands for the start of a colour until the text is escaped. It is random, so that no quoted text has it.
 static COLOR_MARK: LazyLock<String> = LazyLock::new(|| format!("<{}>", rand::random::<u64>()));
 
@@ -103,20 +105,6 @@ impl Colors {
     pub(crate) fn dim(self, text: &str) -> String {
         self.with("2", text)
     }
-}
-
-/// Formats a number of bytes: `0 B`, `12 kB`, `3.4 GB`.
-pub(crate) fn bytes(n: u64) -> String {
-    let mut value = n as f64;
-    let mut unit = "B";
-    for next in ["kB", "MB", "GB", "TB"] {
-        if value < 1000.0 {
-            break;
-        }
-        value /= 1000.0;
-        unit = next;
-    }
-    if unit == "B" || value >= 10.0 { format!("{value:.0} {unit}") } else { format!("{value:.1} {unit}") }
 }
 
 /// Breaks a text into lines of at most `width` characters. All lines except the first begin with `indent`

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use comfy_table::{ContentArrangement, Table};
 use tokio::time::sleep;
-use trine_api::{Client, Health, NodeRole, NodeState, NodeStatus, Status, StoreStatus};
+use trine_api::{Client, Health, NodeResources, NodeRole, NodeState, NodeStatus, Status, StoreStatus, Usage};
 
 use crate::alarms;
 use crate::args;
@@ -143,6 +143,7 @@ fn shown(status: &Status) -> String {
         .iter()
         .filter(|o| matches!((o.kind, &o.node), (Upgrade | MajorUpgrade | Rotation, None) | (Rebuild, _)));
     all.splice(1..1, others.flat_map(|operation| print::wrap(&operation.text, width(), 2)));
+    all.splice(1..1, alarms::verdict(status.verdict.as_ref(), Colors::stdout(), width()));
     all.join("\n")
 }
 
@@ -197,6 +198,7 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
             lines.extend(print::wrap(&problem, width, 4).iter().map(|l| colors.warning(l)));
         }
     }
+    lines.extend(resources(s).iter().flat_map(|text| print::wrap(text, width, 4)));
     lines.extend(replica_status::lines(s, colors, width));
     if let Some(sessions) = sessions(s) {
         lines.extend(print::wrap(&sessions, width, 4));
@@ -204,6 +206,37 @@ pub(crate) fn lines(s: &Status, colors: Colors, width: usize) -> Vec<String> {
     lines.extend(alarms::summary(s, colors, width));
     lines.extend(alarms::lost_majority(s, colors, width));
     lines
+}
+
+/// What the databases and their machines use: one line for each figure that some node knows.
+fn resources(s: &Status) -> Vec<String> {
+    let line = |label: &str, figure: &dyn Fn(&NodeResources) -> Option<String>| {
+        let of_nodes: Vec<_> =
+            s.nodes.iter().map(|n| (&n.name, n.resources.as_ref().and_then(figure))).collect();
+        let first = of_nodes.iter().find_map(|(_, figure)| figure.as_ref())?;
+        if of_nodes.iter().all(|(_, figure)| figure.as_ref() == Some(first)) {
+            return Some(format!("{label}: {first}"));
+        }
+        let each = of_nodes
+            .iter()
+            .map(|(name, figure)| format!("{name} {}", figure.as_deref().unwrap_or("unknown")));
+        Some(format!("{label}: {}", each.collect::<Vec<_>>().join(", ")))
+    };
+    let share = |Usage { used, limit }| {
+        format!("{} % of {}", used.saturating_mul(100) / limit.max(1), print::bytes(limit))
+    };
+    let version = |r: &NodeResources| {
+        let pending = r.installed_version.as_ref().map(|new| format!(" ({new} waits for `trine upgrade`)"));
+        Some(r.database_version.clone()? + &pending.unwrap_or_default())
+    };
+    let all = [
+        line("version", &version),
+        line("size", &|r| r.database_bytes.map(print::bytes)),
+        line("disk", &|r| r.disk.map(share)),
+        line("memory", &|r| r.memory.map(share)),
+        line("connections", &|r| r.connections.map(|Usage { used, limit }| format!("{used} of {limit}"))),
+    ];
+    all.into_iter().flatten().collect()
 }
 
 /// What the cluster refrains from.
@@ -238,7 +271,7 @@ fn backups(store: &StoreStatus) -> String {
 fn sync(s: &Status) -> String {
     let names: Vec<&str> = s.sync.standbys.iter().map(|n| n.as_str()).collect();
     let rule = match (names.len(), s.sync.acks) {
-        (_, 0) if s.writable => "commits wait for no standby".to_owned(),
+        (_, 0) if s.has_open_primary() => "commits wait for no standby".to_owned(),
         (_, 0) => "no standby can acknowledge commits".to_owned(),
         (n, acks) if n == acks => format!("commits wait for {}", names.join(" and ")),
         (_, acks) => format!("commits wait for {acks} of {}", names.join(", ")),
@@ -345,6 +378,8 @@ mod tests {
             "role": role,
                 "state": state, "agent_pid": 1, "guard_pid": 2, "database_pid": 3, "database_port": 6500,
                 "data_dir": "/d", "data_epoch": 12, "position": "12/3A/C0FFEE00", "lag_bytes": 123_456_789,
+                "resources": {"database_version": "18.4", "installed_version": "18.6",
+                    "disk": (role != "none").then(|| serde_json::json!({"used": 920, "limit": 1000}))},
                 "lag_seconds": 12.5, "sessions": {"writer": 7, "reader": 2, "from": [
                     {"address": "10.0.0.7", "sessions": 5}, {"address": "fd00::7", "sessions": 1}]}})
         };
@@ -396,6 +431,8 @@ mod tests {
             "1 of n2, n3",
             "availability in 2026-12: 99.997 %, 61 s without writes",
             "paused: disks",
+            "version: 18.4 (18.6 waits for `trine upgrade`)",
+            "disk: n1 92 % of 1.0 kB, n2 92 % of 1.0 kB, n3 unknown",
             "unreachable",
             "! n3",
             "may be old",

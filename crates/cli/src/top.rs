@@ -46,7 +46,8 @@ fn lines(activity: &Activity, shows_idle: bool) -> Vec<String> {
             "{node} ({role}): {}",
             problem.clone().unwrap_or(counts.join(", "))
         )));
-        let shown = activity.sessions.iter().filter(|session| shows_idle || session.state != "idle");
+        let shown =
+            activity.sessions.iter().filter(|s| shows_idle || s.state != "idle" || activity.blocks(s));
         sessions.extend(shown.map(|session| session_row(node.as_str(), session)));
         costs.extend(activity.statements.iter().map(|cost| (node, cost)));
         notes.extend(activity.note.iter().filter(|note| !notes.contains(note)).collect::<Vec<_>>());

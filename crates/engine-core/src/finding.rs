@@ -36,6 +36,9 @@ pub struct Finding {
     pub why: String,
     /// What to do about the problem.
     pub remedy: String,
+    /// Whether it can't wait until somebody runs `trine doctor`, and becomes an alarm.
+    #[serde(skip)]
+    pub is_urgent: bool,
 }
 
 /// The accounts whose logins differ from those on a plain server.
@@ -57,6 +60,11 @@ impl Finding {
         Self::new(Severity::Warning, what, places, why, remedy)
     }
 
+    /// Creates a warning that becomes an alarm. `None` when there are no places.
+    pub fn urgent(what: &str, places: Vec<String>, why: &str, remedy: &str) -> Option<Self> {
+        Self::warning(what, places, why, remedy).map(|finding| Self { is_urgent: true, ..finding })
+    }
+
     /// Creates a note. `None` when there are no places.
     pub fn note(what: &str, places: Vec<String>, why: &str, remedy: &str) -> Option<Self> {
         Self::new(Severity::Note, what, places, why, remedy)
@@ -68,7 +76,8 @@ impl Finding {
         }
         let more = places.len().saturating_sub(Self::MAX_PLACES) as u64;
         places.truncate(Self::MAX_PLACES);
-        Some(Self { severity, what: what.into(), places, more, why: why.into(), remedy: remedy.into() })
+        let (what, why, remedy) = (what.into(), why.into(), remedy.into());
+        Some(Self { severity, what, places, more, why, remedy, is_urgent: false })
     }
 }
 

@@ -78,6 +78,10 @@ pub struct Inspection {
     /// On a standby: whether a reader or a person holds up the replay.
     #[serde(skip)]
     pub is_replay_blocked: bool,
+    /// On a standby: when somebody last switched the guard against writes, by the database's clock. What was
+    /// written meanwhile may be in no log.
+    #[serde(skip)]
+    pub unguarded_at: Option<u64>,
     /// On a primary whose offsets count bytes: a number that grows with each writing transaction.
     #[serde(skip)]
     pub transaction_count: Option<u64>,
@@ -153,6 +157,7 @@ impl Inspection {
             applying: None,
             lacking_slots: BTreeMap::new(),
             is_replay_blocked: false,
+            unguarded_at: None,
             transaction_count: None,
         }
     }

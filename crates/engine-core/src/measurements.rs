@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use trine_protocol::NodeName;
+use trine_platform::DiskRole;
+use trine_protocol::{NodeName, Supply};
 
 /// The figures of a running database, for the metrics of the node. A figure is `None` if this kind of
 /// database does not have it, or if it could not be read. A sum may begin again when the database starts.
@@ -51,6 +52,12 @@ pub struct Measurements {
     pub slots: Option<BTreeMap<String, u64>>,
     /// The most log that the database keeps for a replication slot, in bytes. `None`: there is no limit.
     pub max_slot_log: Option<u64>,
+    /// What can run out in the database.
+    pub supplies: Vec<Supply>,
+    /// What the database's files are for, each with its disk and its size in bytes. No file counts twice.
+    pub space: Vec<(DiskRole, String, u64)>,
+    /// How many sessions wait for the lock of a table or a row, and the longest of these waits.
+    pub lock_waits: Option<(u64, Duration)>,
 }
 
 /// The clients' connections to a database, by what they do.

@@ -47,6 +47,8 @@ pub enum ProbeAnswer {
     Accepted,
     /// The database answers, but commits wait for the standbys.
     WritesWait,
+    /// The database answers, and refuses writes. The text names the setting.
+    ReadOnly(String),
     /// The database answers, and refuses the role `app`. The text is the database's message.
     Refused(String),
 }

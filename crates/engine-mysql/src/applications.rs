@@ -125,9 +125,11 @@ impl Mysql {
                 session.run(ACTION, &format!("drop user {}", account(name))).await?;
                 session.kill_others(ACTION, self.info(), |other| other.user == *name).await
             }
-            ApplicationChange::CreateDatabase { name, owner } => {
+            ApplicationChange::CreateDatabase { name, owner, locale } => {
                 revoke_all(&mut session, name).await?;
-                session.run(ACTION, &format!("create database {}", quoted(name))).await?;
+                let collate =
+                    locale.as_ref().map(|name| format!("collate {}", quoted(name))).unwrap_or_default();
+                session.run(ACTION, &format!("create database {} {collate}", quoted(name))).await?;
                 session.run(ACTION, &grant("all", name, owner.as_ref().unwrap_or(name))).await
             }
             ApplicationChange::DropDatabase { name } => {
@@ -135,6 +137,11 @@ impl Mysql {
                 revoke_all(&mut session, name).await
             }
         }
+    }
+
+    pub(crate) async fn check_locale(&self, collation: &str) -> Result<(), EngineError> {
+        let statement = format!("set session collation_server = {}", quoted(collation));
+        self.new_session().await?.run("use this collation", &statement).await
     }
 
     pub(crate) async fn grant_right(

@@ -142,7 +142,7 @@ impl Mysql {
     }
 }
 
-fn limits(dialect: Dialect) -> String {
+pub(super) fn limits(dialect: Dialect) -> String {
     let statements = match dialect {
         Dialect::MariaDb => format!("max_statement_time = {STATEMENT_TIMEOUT_S}"),
         Dialect::MySql => format!("max_execution_time = {}", STATEMENT_TIMEOUT_S * 1000),
@@ -278,7 +278,7 @@ fn settings_findings(
         if same_value(must, is) {
             return None;
         }
-        Finding::warning(
+        Finding::urgent(
             "a setting was changed while the database runs",
             vec![name.to_owned()],
             &format!("It is {is}, and must be {must}: {why}."),

@@ -405,8 +405,8 @@ impl Connections for MysqlEngine {
 
 #[async_trait]
 impl ClientSessions for MysqlEngine {
-    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
-        self.run(|this| async move { this.activity().await }).await
+    async fn activity(&self, with_statements: bool) -> Result<DatabaseActivity, EngineError> {
+        self.run(move |this| async move { this.activity(with_statements).await }).await
     }
 
     async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
@@ -495,6 +495,11 @@ impl Accounts for MysqlEngine {
         self.run(|this| async move { this.change_applications(&change, &password).await }).await
     }
 
+    async fn check_locale(&self, locale: &str) -> Result<(), EngineError> {
+        let locale = locale.to_owned();
+        self.run(|this| async move { this.check_locale(&locale).await }).await
+    }
+
     async fn grant_right(
         &self,
         user: &str,
@@ -554,6 +559,10 @@ impl Diagnostics for MysqlEngine {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
         self.run(|this| async move { this.diagnose().await }).await
+    }
+
+    async fn fullest_sequence(&self) -> Result<Option<trine_protocol::Supply>, EngineError> {
+        self.run(|this| async move { this.fullest_sequence().await }).await
     }
 
     async fn client_error(&self) -> Option<String> {

@@ -13,6 +13,9 @@ use super::paths::{BINLOG_PREFIX, own};
 /// What the names of the received log's files begin with (`relay_log` in `settings.rs`).
 const RECEIVED_PREFIX: &str = "received.";
 
+/// InnoDB's tablespaces for temporary tables.
+const TEMPORARY: [&str; 2] = ["ibtmp1", "#innodb_temp"];
+
 /// The sizes of the files in a data directory, in bytes.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub(super) struct FileSizes {
@@ -22,6 +25,8 @@ pub(super) struct FileSizes {
     pub(super) received: u64,
     /// All other files.
     pub(super) data: u64,
+    /// The part of `data` that InnoDB's temporary tables take.
+    pub(super) temporary: u64,
 }
 
 impl FileSizes {
@@ -34,6 +39,7 @@ impl FileSizes {
         let mut sizes = Self::default();
         for (name, size) in list(data)?.into_iter().chain(list(&data.join(own::LOGS)).unwrap_or_default()) {
             let number = name.strip_prefix(BINLOG_PREFIX).and_then(|number| number.parse::<u64>().ok());
+            let before = sizes.data;
             match (size, number) {
                 // The folder of a schema has no folders in it.
                 (None, _) => {
@@ -45,6 +51,9 @@ impl FileSizes {
                 }
                 (Some(size), None) if name.starts_with(RECEIVED_PREFIX) => sizes.received += size,
                 (Some(size), None) => sizes.data += size,
+            }
+            if TEMPORARY.contains(&name.as_str()) {
+                sizes.temporary += sizes.data - before;
             }
         }
         Ok(sizes)

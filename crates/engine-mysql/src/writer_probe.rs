@@ -26,8 +26,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// in the second in which it has begun.
 const MAX_POLLS: usize = 7;
 
-/// A client with the user `app`. It writes nothing: `app` has no table that every cluster has, and each write
-/// would add a transaction to the binary log. Instead, the client asks whether commits wait for a standby.
+/// The server checks whether it may write before it finds that this table does not exist.
+const WRITE: &str = "delete from app.`trine probe` where false";
+
+/// `ER_OPTION_PREVENTS_STATEMENT` and `ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION`.
+const READ_ONLY: u16 = 1290;
+const READ_ONLY_TRANSACTION: u16 = 1792;
+/// `ER_LOCK_WAIT_TIMEOUT`: on MySQL, somebody holds `FLUSH TABLES WITH READ LOCK`.
+const LOCKED: u16 = 1205;
+/// `ER_DBACCESS_DENIED_ERROR` and `ER_TABLEACCESS_DENIED_ERROR`.
+const DENIED: [u16; 2] = [1044, 1142];
+
+/// A client with the user `app`. It changes nothing: `app` has no table that every cluster has, and each
+/// change would add a transaction to the binary log. Instead, it begins a write, and asks whether commits
+/// wait for a standby.
 #[derive(derive_more::Debug)]
 #[debug("MysqlProbe(…)")] // Does not show the password.
 pub(super) struct MysqlProbe {
@@ -48,7 +60,18 @@ impl MysqlProbe {
         let options = options.prefer_socket(false).max_allowed_packet(Some(1 << 20)).wait_timeout(Some(60));
         let mut session = Conn::new(options).await?;
         connected.store(true, Ordering::Relaxed);
-        let answer = self.check_commits(&mut session).await?;
+        session.query_drop("set session lock_wait_timeout = 1").await?;
+        let read_only = |why: &str| ProbeAnswer::ReadOnly(why.to_owned());
+        let answer = match session.query_drop(WRITE).await {
+            Err(Error::Server(e)) if e.code == READ_ONLY => read_only("read_only is on"),
+            Err(Error::Server(e)) if e.code == READ_ONLY_TRANSACTION => {
+                read_only("transaction_read_only is on")
+            }
+            Err(Error::Server(e)) if e.code == LOCKED => read_only("a session holds the global read lock"),
+            Err(Error::Server(e)) if DENIED.contains(&e.code) => ProbeAnswer::Refused(e.message),
+            // After any other error of the server, the session goes on.
+            _ => self.check_commits(&mut session).await?,
+        };
         // The answer has come: nothing depends on the end of the session.
         let _ = session.disconnect().await;
         Ok(answer)

@@ -89,8 +89,8 @@ impl Postgres {
                 self.run_in("postgres", &statement).await
             }
             ApplicationChange::DropUser { name } => self.drop_user(name).await,
-            ApplicationChange::CreateDatabase { name, owner } => {
-                self.create_database(name, owner.as_ref().unwrap_or(name)).await
+            ApplicationChange::CreateDatabase { name, owner, locale } => {
+                self.create_database(name, owner.as_ref().unwrap_or(name), locale.as_deref()).await
             }
             ApplicationChange::DropDatabase { name } => {
                 self.run_in("postgres", &format!("drop database {} with (force)", quoted(name))).await
@@ -174,13 +174,30 @@ impl Postgres {
         session.run(ACTION, &all.join(";\n")).await
     }
 
-    async fn create_database(&self, name: &str, owner: &str) -> Result<(), EngineError> {
+    pub(crate) async fn check_locale(&self, locale: &str) -> Result<(), EngineError> {
+        self.new_session().await?.run("use this locale", &format!("set lc_time = {}", quoted(locale))).await
+    }
+
+    async fn create_database(
+        &self,
+        name: &str,
+        owner: &str,
+        locale: Option<&str>,
+    ) -> Result<(), EngineError> {
         let (database, owner) = (quoted(name), quoted(owner));
+        let session = self.changing_session("postgres").await?;
+        let asked =
+            session.client.query_one("select current_setting('server_version_num')::int >= 150000", &[]);
+        // An adopted cluster may have another provider, which would read the name in its own way.
+        let provider =
+            if asked.await.map_err(EngineError::sql(ACTION))?.get(0) { "locale_provider libc" } else { "" };
+        let locale = locale.map(|locale| format!("locale {} {provider}", quoted(locale))).unwrap_or_default();
         // This can't be one transaction, so nobody may connect before the end. Any client could block a copy
         // of template1 with a session there.
-        let create =
-            format!("create database {database} owner {owner} template template0 connection limit 0");
-        self.run_in("postgres", &create).await?;
+        let create = format!(
+            "create database {database} owner {owner} template template0 connection limit 0 {locale}"
+        );
+        session.run(ACTION, &create).await?;
         let open = format!(
             "revoke create on schema public from public; alter schema public owner to {owner}; \
              revoke all on database {database} from public; alter database {database} connection limit -1"

@@ -523,8 +523,8 @@ impl Connections for PostgresEngine {
 
 #[async_trait]
 impl ClientSessions for PostgresEngine {
-    async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
-        self.run(|this| async move { this.activity().await }).await
+    async fn activity(&self, with_statements: bool) -> Result<DatabaseActivity, EngineError> {
+        self.run(move |this| async move { this.activity(with_statements).await }).await
     }
 
     async fn end_session(&self, id: u64, only_statement: bool) -> Result<bool, EngineError> {
@@ -614,6 +614,11 @@ impl Accounts for PostgresEngine {
         self.threads.run(async move { this.change_applications(&change, &password).await }).await
     }
 
+    async fn check_locale(&self, locale: &str) -> Result<(), EngineError> {
+        let locale = locale.to_owned();
+        self.run(|this| async move { this.check_locale(&locale).await }).await
+    }
+
     async fn grant_right(
         &self,
         user: &str,
@@ -672,6 +677,10 @@ impl Diagnostics for PostgresEngine {
 
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError> {
         self.run(|this| async move { this.diagnose().await }).await
+    }
+
+    async fn fullest_sequence(&self) -> Result<Option<trine_protocol::Supply>, EngineError> {
+        self.run(|this| async move { this.fullest_sequence().await }).await
     }
 
     async fn client_error(&self) -> Option<String> {

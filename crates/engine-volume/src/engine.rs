@@ -501,6 +501,10 @@ impl Diagnostics for VolumeEngine {
             .collect())
     }
 
+    async fn fullest_sequence(&self) -> Result<Option<trine_protocol::Supply>, EngineError> {
+        Ok(None)
+    }
+
     async fn client_error(&self) -> Option<String> {
         None
     }

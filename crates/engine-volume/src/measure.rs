@@ -24,8 +24,10 @@ impl EngineState {
     fn measure_now(&self) -> Option<Measurements> {
         let volume = self.volume().ok()?;
         let end = volume.log_end().lsn;
+        let log_size = end.saturating_sub(volume.log_start());
         Some(Measurements {
-            log_size: Some(end.saturating_sub(volume.log_start())),
+            log_size: Some(log_size),
+            space: vec![(trine_platform::DiskRole::Log, "the volume's log".to_owned(), log_size)],
             log_written: Some(end),
             checkpoint_age: self.checkpoint_age(),
             ..Measurements::default()

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use tokio::io::AsyncWriteExt;
-use trine_description::{Check, CheckMethod, read_answer};
+use trine_description::{Check, CheckAnswer, CheckMethod, read_answer};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_platform::BoxStream;
 
@@ -34,8 +34,12 @@ impl WriterProbe for VolumeProbe {
         }
         let answer =
             read_answer(&mut endpoint, expect, &self.0.alive).await.map_err(ProbeError::Connection)?;
-        answer.map_err(|error| ProbeError::Connection(io::Error::other(error)))?;
+        let answer = answer.map_err(|error| ProbeError::Connection(io::Error::other(error)))?;
         connected.store(true, Ordering::Relaxed);
-        Ok(ProbeAnswer::Answered)
+        Ok(match answer {
+            CheckAnswer::Expected => ProbeAnswer::Answered,
+            // Such a database needs no failover, but it has turned this client away.
+            CheckAnswer::Alive(said) => ProbeAnswer::Refused(said),
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The resources of a machine, and how many nodes share them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,12 +35,9 @@ impl MachineSize {
         let machine = rustix::system::sysinfo();
         let total = u128::from(machine.totalram) * u128::from(machine.mem_unit);
         let total = u64::try_from(total).unwrap_or(u64::MAX);
-        let text = |path| fs::read_to_string(path).unwrap_or_default();
-        let groups = text("/proc/self/cgroup");
-        // `ip netns exec` mounts a /sys without the control groups.
-        let mounts = ["/sys/fs/cgroup", "/proc/1/root/sys/fs/cgroup"].map(Path::new);
-        let limit = mounts.into_iter().find_map(|mount| memory_limit(mount, &groups));
-        let (memory, group) = limit.filter(|(limit, _)| *limit < total).unwrap_or((total, 0));
+        let limit = own_memory_limit().filter(|(limit, _)| *limit < total);
+        let limit = limit.and_then(|(limit, group)| Some((limit, group.metadata().ok()?.ino())));
+        let (memory, group) = limit.unwrap_or((total, 0));
         let id = format!("{} {group}", text("/proc/sys/kernel/random/boot_id").trim());
         Self { id, ..Self::new(memory, cores, disk) }
     }
@@ -52,9 +49,56 @@ impl MachineSize {
     }
 }
 
-/// The lowest limit of a process's control group and of those above it, with the inode of the group that sets
-/// it. `groups` is the text of `/proc/PID/cgroup`. A container sees its own group at the root of `mount`.
-fn memory_limit(mount: &Path, groups: &str) -> Option<(u64, u64)> {
+/// The memory that the kernel can't reclaim and its limit, in bytes: of the machine, or of this process's
+/// control group if that has less left. Blocks.
+#[must_use]
+pub fn memory_in_use() -> Option<(u64, u64)> {
+    let field = |text: &str, name: &str| {
+        text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse::<u64>().ok())
+    };
+    let info = text("/proc/meminfo");
+    let total = field(&info, "MemTotal:")? << 10;
+    let machine = (total.saturating_sub(field(&info, "MemAvailable:")? << 10), total);
+    let group = own_memory_limit().filter(|(limit, _)| *limit < total).and_then(|(limit, group)| {
+        let files = ["memory.current", "memory.usage_in_bytes"];
+        let charged = files.into_iter().find_map(|file| field(&text(group.join(file)), ""))?;
+        let counts = text(group.join("memory.stat"));
+        // In version 1, only the counts with a prefix include the groups below.
+        let count = |name: &str| field(&counts, &format!("total_{name}")).or_else(|| field(&counts, name));
+        let cache: u64 =
+            ["active_file ", "inactive_file ", "slab_reclaimable "].into_iter().filter_map(count).sum();
+        Some((charged.saturating_sub(cache), limit))
+    });
+    group.into_iter().chain([machine]).min_by_key(|(used, limit)| limit.saturating_sub(*used))
+}
+
+/// The name and PID of the process with the most private memory, and the bytes of this memory. Blocks.
+#[must_use]
+pub fn largest_process() -> Option<(String, u64)> {
+    let sizes = fs::read_dir("/proc").ok()?.flatten().filter_map(|process| {
+        let status = text(process.path().join("status"));
+        let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name)).map(str::trim);
+        let kib: u64 = field("RssAnon:")?.trim_end_matches(" kB").parse().ok()?;
+        Some((format!("{} (PID {})", field("Name:")?, field("Tgid:")?), kib << 10))
+    });
+    sizes.max_by_key(|(_, bytes)| *bytes)
+}
+
+fn text(path: impl AsRef<Path>) -> String {
+    fs::read_to_string(path).unwrap_or_default()
+}
+
+fn own_memory_limit() -> Option<(u64, PathBuf)> {
+    let groups = text("/proc/self/cgroup");
+    // `ip netns exec` mounts a /sys without the control groups.
+    let mounts = ["/sys/fs/cgroup", "/proc/1/root/sys/fs/cgroup"].map(Path::new);
+    mounts.into_iter().find_map(|mount| memory_limit(mount, &groups))
+}
+
+/// The lowest limit of a process's control group and of those above it, with the folder of the group that
+/// sets it. `groups` is the text of `/proc/PID/cgroup`. A container sees its own group at the root of
+/// `mount`.
+fn memory_limit(mount: &Path, groups: &str) -> Option<(u64, PathBuf)> {
     let mut limits = Vec::new();
     for (controllers, path) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')) {
         let (root, files) = match controllers {
@@ -66,7 +110,7 @@ fn memory_limit(mount: &Path, groups: &str) -> Option<(u64, u64)> {
         };
         for group in Path::new(path.trim_start_matches('/')).ancestors().map(|path| root.join(path)) {
             let read = |file| fs::read_to_string(group.join(file)).ok()?.trim().parse::<u64>().ok();
-            limits.extend(files.iter().filter_map(read).min().zip(group.metadata().ok().map(|g| g.ino())));
+            limits.extend(files.iter().filter_map(read).min().map(|limit| (limit, group.clone())));
         }
     }
     limits.into_iter().min()
@@ -91,7 +135,7 @@ mod tests {
             fs::write(path, limit).unwrap();
         }
         let limit = |groups| memory_limit(mount.path(), groups);
-        assert_eq!(limit("0::/pod/db\n"), Some((2000, mount.path().join("pod").metadata().unwrap().ino())));
+        assert_eq!(limit("0::/pod/db\n"), Some((2000, mount.path().join("pod"))));
         assert_eq!(limit("5:cpu:/other\n4:memory:/docker/1234\n").unwrap().0, 4000);
         assert_eq!(limit("0::/\n"), None);
     }

@@ -32,6 +32,12 @@ impl DatabaseActivity {
             statements: statements.unwrap_or_default(),
         }
     }
+
+    /// Whether another session waits for a lock of this one.
+    #[must_use]
+    pub fn blocks(&self, session: &DatabaseSession) -> bool {
+        self.sessions.iter().any(|other| other.blocked_by.contains(&session.id))
+    }
 }
 
 /// A session of a database.

@@ -68,6 +68,10 @@ pub enum ApplicationChange {
         name: String,
         /// An existing user. By default the user with the database's name, who is created if necessary.
         owner: Option<String>,
+        /// PostgreSQL's locale, such as `C` or `de_DE.UTF-8`, or a collation of MariaDB or MySQL. By default
+        /// that of the cluster.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        locale: Option<String>,
     },
     /// Drops a database with its data.
     DropDatabase {
@@ -110,8 +114,9 @@ impl fmt::Display for ApplicationChange {
             }
             Self::SetPassword { name } => write!(f, "the user {name} gets a new password"),
             Self::DropUser { name } => write!(f, "the user {name} is dropped"),
-            Self::CreateDatabase { name, owner } => {
-                write!(f, "the database {name} is created for {}", owner.as_ref().unwrap_or(name))
+            Self::CreateDatabase { name, owner, locale } => {
+                write!(f, "the database {name} is created for {}", owner.as_ref().unwrap_or(name))?;
+                locale.iter().try_for_each(|locale| write!(f, ", with the locale {locale}"))
             }
             Self::DropDatabase { name } => write!(f, "the database {name} is dropped with all its data"),
         }

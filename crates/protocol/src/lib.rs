@@ -6,6 +6,7 @@
 
 mod activity;
 mod applications;
+mod capacity;
 mod client_origin;
 mod command;
 mod controller;
@@ -46,6 +47,7 @@ mod voter;
 
 pub use activity::{DatabaseActivity, DatabaseSession, StatementCost};
 pub use applications::{ApplicationChange, ApplicationDatabase, ApplicationUser, Applications, UserRight};
+pub use capacity::{CapacityMonitor, Resource, Supply, format_bytes};
 pub use client_origin::ClientOrigin;
 pub use command::{
     Actor, ActorRole, Change, ClusterSettings, Command, Durability, Event, EventKind, Evidence, Member,

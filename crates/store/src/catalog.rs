@@ -285,6 +285,13 @@ impl Catalog {
         self.cover.runs().filter_map(window).collect()
     }
 
+    /// Whether the newest log follows a gap, and has no base backup, while older states can be restored.
+    #[must_use]
+    pub fn ends_with_gap(&self) -> bool {
+        let end = self.cover.spans().last().map(|span| span.to);
+        self.windows().last().is_some_and(|window| Some(window.to.position.offset) != end)
+    }
+
     /// The ends of the logs that the newest history does not continue, one for each epoch. A tail is log
     /// that was never acknowledged, or that a failover with data loss has given up.
     #[must_use]

@@ -236,6 +236,10 @@ impl<const IS_SEMISYNC: bool> Diagnostics for SimulatedEngine<IS_SEMISYNC> {
         Ok(Vec::new())
     }
 
+    async fn fullest_sequence(&self) -> Result<Option<trine_protocol::Supply>, EngineError> {
+        Ok(None)
+    }
+
     async fn client_error(&self) -> Option<String> {
         None
     }

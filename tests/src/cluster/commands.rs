@@ -1,7 +1,7 @@
 //! Asks a cluster for its state with client commands, and waits for states.
 
 use std::fs;
-use std::process::{Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -34,6 +34,15 @@ impl Cluster {
     /// # Errors
     /// The command can't be started. If the command itself fails, the output says so.
     pub fn trine(&self, arguments: &[&str]) -> Result<Output> {
+        let mut c = self.api_command(arguments)?;
+        c.output().with_context(|| format!("running {c:?}"))
+    }
+
+    /// The command that [`Self::trine`] runs.
+    ///
+    /// # Errors
+    /// No node has the token.
+    pub fn api_command(&self, arguments: &[&str]) -> Result<Command> {
         let mut c = self.command();
         c.args(arguments);
         if self.topology == Topology::Local && self.api_nodes.lock().unwrap().is_empty() {
@@ -45,7 +54,8 @@ impl Cluster {
             c.env("TRINE_TOKEN", self.api_token()?);
             c.arg("--ca").arg(self.dir.join("ca/ca.pem"));
         }
-        c.stdin(Stdio::null()).output().with_context(|| format!("running {c:?}"))
+        c.stdin(Stdio::null());
+        Ok(c)
     }
 
     fn api_urls(&self) -> Vec<String> {

@@ -219,7 +219,7 @@ fn an_instance_loses_nothing_while_it_has_its_disk_and_never_serves_an_old_one()
         group.wait_said("n1", &["doctor"], "the claim in the store is not renewed")?;
         wait_until("the store as the only finding", SOON, || {
             let said = group.trine("n1", &["doctor"]).unwrap_or_else(|error| error.to_string());
-            assert!(!said.contains("notice nothing") && !said.contains("reports a problem"), "{said}");
+            assert!(!said.contains("notice nothing") && !said.contains("or becomes one"), "{said}");
             Ok(group.log("n1").contains("the backups need attention"))
         })?;
         ensure!(!group.serves("n1"), "it serves without a store");

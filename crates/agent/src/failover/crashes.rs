@@ -31,6 +31,9 @@ pub(crate) async fn run_crash_reports(node: Arc<Failover>) {
         if blocking(memory_kills).await > kills {
             cause += ". The kernel has killed a process for lack of memory: raise the limit, or let the \
                       database use less";
+        } else if signal == Some(9) || cause.contains("by signal 9:") {
+            cause += ". The kernel has counted no kill for lack of memory, but systemd-oomd and earlyoom \
+                      send this signal too";
         }
         let text = format!("the database of {} has crashed: {cause}", node.me());
         node.spawn_record_event(EventKind::Failure, text, Evidence::new());

@@ -22,7 +22,7 @@ const HANG_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Inspects the database again and again.
 pub(crate) async fn run_inspector(node: Arc<Failover>) {
-    let mut known = Vec::new();
+    let (mut known, mut unguarded_at) = (Vec::new(), None);
     let mut flow_control = super::flow_control::FlowControl::default();
     loop {
         let period = if is_steady(&node) { IDLE_INSPECT_INTERVAL } else { INSPECT_INTERVAL };
@@ -32,6 +32,12 @@ pub(crate) async fn run_inspector(node: Arc<Failover>) {
         }
         let seen = node.inspect().await;
         record_notices(&node, &seen, &mut known);
+        if seen.unguarded_at.is_some() && seen.unguarded_at != unguarded_at {
+            unguarded_at = seen.unguarded_at;
+            node.proof.note_unguarded(node.clock.wall_ms());
+            let text = format!("somebody has set read_only on the standby {}, so it is compared", node.me());
+            node.spawn_record_event(EventKind::Notification, text, Evidence::new());
+        }
         super::witness::record_inspection(&node, &seen);
         flow_control.adjust(&node, &seen).await;
         super::reconciler::replace_damaged_copy(&node);

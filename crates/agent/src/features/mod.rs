@@ -5,10 +5,12 @@
 pub(crate) mod alarms;
 pub(crate) mod applications;
 pub(crate) mod availability;
+pub(crate) mod capacity;
 pub(crate) mod dns;
 pub(crate) mod drills;
 pub(crate) mod endpoints;
 pub(crate) mod events;
+pub(crate) mod logs;
 pub(crate) mod members;
 pub(crate) mod metrics;
 pub(crate) mod notifications;

@@ -19,8 +19,8 @@ use crate::features::replicas::ReplicaRegistry;
 use crate::features::rotation::RotationState;
 use crate::features::upgrade::Upgrades;
 use crate::features::{
-    alarms, applications, availability, dns, drills, endpoints, events, members, metrics, notifications,
-    replacement, replicas, rotation, settings, slowness, upgrade, verify,
+    alarms, applications, availability, capacity, dns, drills, endpoints, events, members, metrics,
+    notifications, replacement, replicas, rotation, settings, slowness, upgrade, verify,
 };
 use crate::shared::{
     Core, DiskState, Host, Investigation, Latencies, LocalVoter, OperationProgress, PathTable, Published,
@@ -35,6 +35,7 @@ pub(crate) struct Node {
     pub(crate) alarms: Arc<alarms::Context>,
     pub(crate) applications: Arc<applications::Context>,
     pub(crate) availability: Arc<availability::Context>,
+    pub(crate) capacity: Arc<capacity::Context>,
     pub(crate) dns: Arc<dns::Context>,
     pub(crate) drills: Arc<drills::Context>,
     pub(crate) endpoints: Arc<endpoints::Context>,
@@ -146,6 +147,11 @@ impl Node {
             diagnostics, rollout, restart);
         let verify = context!(verify::Context { comparisons: Default::default() } switchover, notifications);
         let rotation = context!(rotation::Context { known: setup.rotation } secrets, diagnostics, registry);
+        let monitoring = context!(metrics::Context {
+            history: Default::default(),
+            measured: Default::default(),
+            measure_now: Notify::new()
+        } endpoints, latencies, voter);
         let secrets = Published::of(&secrets);
         Arc::new(Self {
             failover: context!(Failover {
@@ -163,12 +169,14 @@ impl Node {
                 accounts, sessions, endpoints),
             availability: context!(availability::Context { probes: Availability::new(disk.clone()) }
                 connections, routes, events),
+            capacity: context!(capacity::Context {
+                resources: Default::default(),
+                sequence: Default::default()
+            } diagnostics, sessions, endpoints, monitoring),
             dns: context!(dns::Context {} routes),
             drills: context!(drills::Context { records: DrillStore::open(disk), work: Default::default() }
                 connections, routes, secrets),
             members: context!(members::Context {} connections, paths),
-            monitoring: context!(metrics::Context { history: Default::default() }
-                endpoints, latencies, voter),
             replacement: context!(replacement::Context {} investigation, reports, restart),
             replicas: context!(replicas::Context {} registry, routes, secrets),
             settings: context!(settings::Context { files: Default::default() }
@@ -178,6 +186,7 @@ impl Node {
             core,
             endpoints,
             events,
+            monitoring,
             notifications,
             rotation,
             upgrade,

@@ -19,7 +19,7 @@ use trine_metrics::HostReader;
 use trine_platform::{BootClock, BoxFuture, Clock, Disk, FileDisk, Network, RelayThreads, TcpNetwork};
 use trine_transport::{Identity, Peers};
 
-use super::api::{NodeControl, status_source};
+use super::api::{NodeControl, run_doctor, status_source};
 use super::node::{Node, Setup};
 use super::peers::PeerEngines;
 use super::report::run_reporter;
@@ -37,6 +37,7 @@ use crate::failover::{run_inspector, run_reachability_checks, shut_down};
 use crate::features::alarms::{run_restraints, run_trouble_monitor};
 use crate::features::applications::run_extension_list;
 use crate::features::availability::run_availability_monitor;
+use crate::features::capacity::run_capacity_monitor;
 use crate::features::dns::Dns;
 use crate::features::drills::{drill_database, run_drills};
 use crate::features::endpoints::run_router;
@@ -55,7 +56,9 @@ use crate::features::verify::run_verifier;
 use crate::features::{applications, endpoints, members, settings, site, slowness, space};
 use crate::incarnation::{IncarnationSwitch, NodeLock, SwitchError};
 use crate::restart::RestartReason;
-use crate::shared::{DiskState, Host, LocalVoter, LogWitness, SiteState, StoreClaim, StoreState};
+use crate::shared::{
+    DiskState, Host, LocalVoter, LogWitness, SiteState, StoreClaim, StoreState, keep_running,
+};
 
 /// After this time without running a new task, a thread for clients or for the API counts as hung. Load
 /// balancers give a node up after about 10 s without answers.
@@ -389,13 +392,15 @@ async fn start_on(
     if is_real {
         task("file", Box::pin(never_ends(settings::judge_file(node.settings.clone()))));
         task("addresses", Box::pin(members::run_address_checks(node.members.clone(), disk.clone())));
+        let (measured, examined) = (node.capacity.clone(), node.clone());
+        task("capacity", Box::pin(keep_running(api.clone(), move || run_capacity_monitor(measured.clone()))));
+        task("doctor", Box::pin(keep_running(api.clone(), move || run_doctor(examined.clone()))));
         task("crashes", Box::pin(crate::failover::run_crash_reports(node.failover.clone())));
     }
     let host = host_root.map(|root| HostReader::new(&root, measured_folders(&node.config())));
-    task(
-        "metrics",
-        Box::pin(run_metrics(node.monitoring.clone(), engine.clone(), api, host, status_source(&node))),
-    );
+    let (monitoring, diagnostics, status) = (node.monitoring.clone(), engine.clone(), status_source(&node));
+    let metrics = move || run_metrics(monitoring.clone(), diagnostics.clone(), host.clone(), status.clone());
+    task("metrics", Box::pin(keep_running(api, metrics)));
     start_lease_tasks(&node.failover, &disk, is_real, &heartbeat, &mut tasks);
     tracing::info!(node = %node.me(), version = env!("CARGO_PKG_VERSION"), "the agent runs");
     // systemd must not wait for a majority: one of the nodes is always the first to start.

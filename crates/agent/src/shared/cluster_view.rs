@@ -46,6 +46,9 @@ pub(crate) struct FullReport {
     pub(crate) problems: Vec<Problem>,
     #[serde(default)]
     pub(crate) service: ServiceReport,
+    /// Since when the node's probes can't write, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) unserved_since_ms: Option<u64>,
     /// Only in a cluster with a source or a second site.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) site: Option<trine_protocol::SiteReport>,

@@ -24,6 +24,8 @@ pub(crate) struct DiskState {
     pub(crate) missing: watch::Sender<Option<Arc<crate::disks::DiskProblem>>>,
     /// Set while there is too little room on the disk: a text for people.
     pub(crate) low_space: watch::Sender<Option<String>>,
+    /// What takes the space of the fullest disk, as a sentence. Empty: this is unknown.
+    pub(crate) consumers: parking_lot::Mutex<String>,
     /// Starts a check of the free space.
     pub(crate) check_now: tokio::sync::Notify,
 }

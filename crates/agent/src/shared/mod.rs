@@ -32,6 +32,7 @@ mod survivor_state;
 mod task_metrics;
 mod ticks;
 mod voter;
+mod watchers;
 
 pub(crate) use self::core::{Core, deref_to_core};
 pub(crate) use catalog_cache::StoreContent;
@@ -73,3 +74,4 @@ pub(crate) use survivor_state::SurvivorTask;
 pub(crate) use task_metrics::{FenceReason, TaskMetrics};
 pub(crate) use ticks::Ticks;
 pub(crate) use voter::LocalVoter;
+pub(crate) use watchers::keep_running;

@@ -102,6 +102,11 @@ impl Saved<OwnProof> {
         });
     }
 
+    /// Somebody may have written to this standby.
+    pub(crate) fn note_unguarded(&self, now_ms: u64) {
+        self.update(|own| own.doubt(Proof::Unproved, now_ms));
+    }
+
     pub(crate) fn note_short_log(&self, why: &str, now_ms: u64) {
         self.update(|own| {
             own.doubt(Proof::Damaged, now_ms);

@@ -465,6 +465,10 @@ impl Diagnostics for FakeEngine {
         Ok(Vec::new())
     }
 
+    async fn fullest_sequence(&self) -> Result<Option<trine_protocol::Supply>, EngineError> {
+        Ok(None)
+    }
+
     async fn client_error(&self) -> Option<String> {
         None
     }

@@ -132,6 +132,11 @@ impl Control for FakeAgent {
         specification() -> SpecificationView;
         change_settings(SettingsRequest, Actor) -> SettingsPlan;
         rollout(u64) -> RolloutStatus;
+        restart(crate::RestartRequest, Actor) -> RolloutStatus;
+        logs(crate::LogQuery) -> crate::LogLines;
+        add_hold(crate::HoldRequest) -> crate::HoldView;
+        remove_hold(String) -> ();
+        delete_backup(String) -> ();
         rotate_secret(SecretRotation, Actor) -> Rotated;
         certificates() -> ClusterCertificates;
         rotate_certificates(CertificateRotation, Actor) -> Rotated;

@@ -27,10 +27,16 @@ pub struct BackupCatalog {
 pub struct BackupList {
     /// The cluster's name.
     pub cluster: String,
+    /// The kind of database.
+    #[serde(default)]
+    pub engine: String,
     /// The name of the cluster's folder in the store.
     pub series: String,
     /// The recovery windows, oldest first. There is a gap between any two of them.
     pub restorable: Vec<RecoveryWindowView>,
+    /// Whether a gap follows the last window, so that the newest state can't be restored.
+    #[serde(default)]
+    pub ends_with_gap: bool,
     /// The ends of the logs that the present log does not continue, one for each epoch. A tail is log
     /// that was never acknowledged, or that a failover with data loss has given up.
     #[serde(default)]
@@ -93,6 +99,9 @@ pub struct BackupView {
     pub stored_bytes: u64,
     /// Whether the backup is a part of the newest history, and the store has the log that the backup needs.
     pub has_log: bool,
+    /// Whether an object of the backup is known to be lost or damaged.
+    #[serde(default)]
+    pub is_broken: bool,
     /// The latest test restore. `None`: the backup was never verified.
     pub verified: Option<TestRestoreView>,
     /// Which pages are damaged, by the database's own checksums, or why the node's copy is suspect.
@@ -120,6 +129,28 @@ pub struct HoldView {
     pub created_ms: u64,
     /// When the hold ends by itself. `None`: never.
     pub expires_ms: Option<u64>,
+}
+
+/// A request to add a hold. Without `backup` and `time_ms`, it keeps everything.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct HoldRequest {
+    /// The name of the hold.
+    pub name: String,
+    /// Keeps only the base backup with this name or id.
+    pub backup: Option<String>,
+    /// Keeps only what a restore to this time needs.
+    pub time_ms: Option<u64>,
+    /// When the hold ends by itself. `None`: never.
+    pub expires_ms: Option<u64>,
+}
+
+/// A hold or a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NamedObject {
+    /// Its name.
+    pub name: String,
 }
 
 /// The state whose restore is to be planned.

@@ -12,6 +12,9 @@ pub struct Findings {
     pub findings: Vec<ClusterFinding>,
     /// The nodes whose databases were examined. For each other node, a finding says why it was not.
     pub examined: Vec<NodeName>,
+    /// The verdict of the status.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<crate::ClusterVerdict>,
 }
 
 /// A finding, with all places where it applies.
@@ -39,6 +42,8 @@ pub struct ClusterFinding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FindingSeverity {
+    /// A critical alarm: clients fail, or will soon.
+    Critical,
     /// Data can be lost, or a failover takes long, when a node fails.
     Warning,
     /// The state may be intended, but the operator should know it. Also stands for severities that this

@@ -16,3 +16,11 @@ pub struct RolloutStatus {
     /// Why the revision that was asked about has been undone.
     pub rolled_back: Option<String>,
 }
+
+/// A request to restart databases, one at a time. The primary hands over to a standby first.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct RestartRequest {
+    /// The node. `None`: all nodes.
+    pub node: Option<NodeName>,
+}

@@ -34,6 +34,9 @@ pub struct Status {
     pub primary: Option<NodeName>,
     /// The health of the cluster.
     pub health: Health,
+    /// What this status means for a person. `None`: the agent is too old to say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub verdict: Option<crate::ClusterVerdict>,
     /// The reason why automatic operations are paused. `None`: they are not paused.
     pub paused: Option<String>,
     /// When the pause ends by itself, in milliseconds since the Unix epoch.
@@ -114,6 +117,12 @@ impl Status {
         self.troubles.iter().any(|trouble| AlarmKind::of(&trouble.id) == kind && !trouble.ending)
     }
 
+    /// Whether the primary is open and has its standbys. Its database may still refuse clients.
+    #[must_use]
+    pub fn has_open_primary(&self) -> bool {
+        self.nodes.iter().any(|node| node.writable)
+    }
+
     /// The member with this name.
     #[must_use]
     pub fn node(&self, name: &NodeName) -> Option<&NodeStatus> {
@@ -136,7 +145,7 @@ impl Status {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Health {
-    /// Writes succeed, and all nodes run and are up to date.
+    /// A new client can commit, all nodes run and are up to date, and nothing is about to run out.
     Healthy,
     /// Writes succeed, but something is missing. The next failure may stop them.
     Degraded,
@@ -209,7 +218,7 @@ pub struct NodeStatus {
     /// Whether the node is a standby of the present sync rule.
     #[serde(default)]
     pub sync: bool,
-    /// Whether the node's database accepts writes now.
+    /// Whether the node is the open primary, and has enough standbys for a commit.
     #[serde(default)]
     pub writable: bool,
     /// The progress of a copy that is being made.
@@ -252,6 +261,9 @@ pub struct NodeStatus {
     /// The part that is much slower than on the other nodes. The trouble `slow/NODE` has the figures.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slow: Option<SlowPart>,
+    /// What the node's database and machine use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resources: Option<crate::NodeResources>,
 }
 
 impl NodeStatus {

@@ -15,6 +15,9 @@ pub struct TroubleView {
     pub severity: TroubleSeverity,
     /// The node that the trouble is about. `None`: the cluster, or two nodes, which the id names.
     pub about: Option<NodeName>,
+    /// A few words for a heading.
+    #[serde(default)]
+    pub title: String,
     /// What is wrong, in one sentence. The text may change while the trouble lasts.
     pub text: String,
     /// When the trouble began, in milliseconds since the Unix epoch.
@@ -35,4 +38,34 @@ pub struct TroubleView {
     /// What the nodes have found when they investigated the trouble. Failed checks come first.
     #[serde(default)]
     pub checks: Vec<TroubleCheck>,
+}
+
+/// Whether the cluster is well, and what a person should do. Every interface shows this one verdict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ClusterVerdict {
+    /// How urgent it is.
+    pub tone: Tone,
+    /// One or two short sentences.
+    pub headline: String,
+    /// What to do. Commands stand between backticks.
+    pub todo: String,
+    /// Since when the probes can't write, in milliseconds since the Unix epoch.
+    pub since_ms: Option<u64>,
+}
+
+/// How urgent a verdict is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Tone {
+    /// There is nothing to do.
+    Good,
+    /// The cluster is at work, and needs nobody yet.
+    Busy,
+    /// A person is needed.
+    Warn,
+    /// A person is needed at once.
+    Bad,
+    /// The cluster can't tell.
+    #[serde(other)]
+    Unknown,
 }

@@ -1,4 +1,4 @@
-//! What the store can restore, and base backups that people ask for.
+//! What the store can restore, and the base backups and holds that people ask for.
 
 use std::sync::Arc;
 
@@ -8,9 +8,12 @@ use serde::Deserialize;
 
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody, Params};
-use crate::permission::{Operator, Viewer};
+use crate::permission::{Admin, Operator, Viewer};
 use crate::server_state::ServerState;
-use crate::{ApiError, BackupCatalog, BackupRequest, BackupStatus, RestorePreview, RestoreQuery};
+use crate::{
+    ApiError, BackupCatalog, BackupRequest, BackupStatus, HoldRequest, HoldView, NamedObject, RestorePreview,
+    RestoreQuery,
+};
 
 pub(super) async fn start(
     _: Operator,
@@ -20,6 +23,44 @@ pub(super) async fn start(
 ) -> Reply<BackupStatus> {
     let record = |_: &BackupStatus| s.control.record_deed(actor, "a backup was requested".to_owned());
     respond(async { s.control.start_backup(backup).await.inspect(record) }).await
+}
+
+pub(super) async fn hold(
+    _: Operator,
+    State(s): State<Arc<ServerState>>,
+    Acting(actor): Acting,
+    JsonBody(hold): JsonBody<HoldRequest>,
+) -> Reply<HoldView> {
+    let record = |hold: &HoldView| s.control.record_deed(actor, format!("the hold {} is added", hold.name));
+    respond(async { s.control.add_hold(hold).await.inspect(record) }).await
+}
+
+pub(super) async fn release(
+    _: Admin,
+    State(s): State<Arc<ServerState>>,
+    Acting(actor): Acting,
+    JsonBody(hold): JsonBody<NamedObject>,
+) -> Reply<NamedObject> {
+    respond(async {
+        s.control.remove_hold(hold.name.clone()).await?;
+        s.control.record_deed(actor, format!("the hold {} is removed", hold.name));
+        Ok(hold)
+    })
+    .await
+}
+
+pub(super) async fn delete(
+    _: Admin,
+    State(s): State<Arc<ServerState>>,
+    Acting(actor): Acting,
+    JsonBody(backup): JsonBody<NamedObject>,
+) -> Reply<NamedObject> {
+    respond(async {
+        s.control.delete_backup(backup.name.clone()).await?;
+        s.control.record_deed(actor, format!("the backup {} is deleted", backup.name));
+        Ok(backup)
+    })
+    .await
 }
 
 #[derive(Deserialize, JsonSchema)]

@@ -59,6 +59,15 @@ pub(super) async fn rollout(
     respond(s.control.rollout(query.revision)).await
 }
 
+/// A log can quote statements, with their data and passwords.
+pub(super) async fn logs(
+    _: Admin,
+    State(s): State<Arc<ServerState>>,
+    Params(query): Params<crate::LogQuery>,
+) -> Reply<crate::LogLines> {
+    respond(s.control.logs(query)).await
+}
+
 pub(super) async fn events(
     _: Reader,
     State(s): State<Arc<ServerState>>,

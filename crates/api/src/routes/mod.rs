@@ -62,6 +62,8 @@ fn routes() -> Routes {
         .route("/v1/rollout", get(cluster::rollout, "getRollout", "How far a change has come"))
         .route("/v1/specification", get(specification::show, "getSpecification", "Settings and history"))
         .route("/v1/specification", post(specification::change, "changeSettings", "Change settings"))
+        .route("/v1/restart", post(specification::restart, "restart", "Restart databases in turn"))
+        .route("/v1/logs", get(cluster::logs, "getLogs", "Lines of a node's log"))
         .route("/v1/events", get(cluster::events, "listEvents", "The cluster's decisions, oldest first"))
         .route("/v1/availability", get(cluster::availability, "getAvailability", "A month's availability"))
         .route("/v1/stream", get(stream::stream, "stream", "The status and the events as they happen"))
@@ -104,6 +106,9 @@ fn routes() -> Routes {
         .route("/v1/backup", post(backups::start, "startBackup", "Begin a base backup on this node"))
         .route("/v1/backups", get(backups::catalog, "listBackups", "What the store can restore"))
         .route("/v1/backups/plan", get(backups::plan, "planRestore", "What a restore would read"))
+        .route("/v1/backups/hold", post(backups::hold, "addHold", "Keep backups from being deleted"))
+        .route("/v1/backups/release", post(backups::release, "removeHold", "Remove a hold"))
+        .route("/v1/backups/delete", post(backups::delete, "deleteBackup", "Delete a named backup"))
         .route(
             "/v1/replicas",
             post(replicas::report, "reportReplica", "Report as a read replica")

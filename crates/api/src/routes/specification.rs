@@ -7,9 +7,9 @@ use trine_config::is_custom_parameter;
 
 use crate::answers::{Reply, respond};
 use crate::inputs::{Acting, JsonBody};
-use crate::permission::{Admin, ViewerOrAdmin};
+use crate::permission::{Admin, Operator, ViewerOrAdmin};
 use crate::server_state::ServerState;
-use crate::{SettingsPlan, SettingsRequest, SpecificationView};
+use crate::{RestartRequest, RolloutStatus, SettingsPlan, SettingsRequest, SpecificationView};
 
 pub(super) async fn show(
     ViewerOrAdmin { is_admin }: ViewerOrAdmin,
@@ -35,4 +35,13 @@ pub(super) async fn change(
     JsonBody(request): JsonBody<SettingsRequest>,
 ) -> Reply<SettingsPlan> {
     respond(s.control.change_settings(request, actor)).await
+}
+
+pub(super) async fn restart(
+    _: Operator,
+    State(s): State<Arc<ServerState>>,
+    Acting(actor): Acting,
+    JsonBody(request): JsonBody<RestartRequest>,
+) -> Reply<RolloutStatus> {
+    respond(s.control.restart(request, actor)).await
 }

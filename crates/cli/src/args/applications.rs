@@ -46,6 +46,9 @@ pub(crate) enum DatabaseCommand {
         /// An existing user [default: the user with the database's name, who is created if necessary]
         #[arg(long, value_name = "USER")]
         owner: Option<String>,
+        /// A locale that all nodes have, such as C; for MariaDB and MySQL, a collation
+        #[arg(long, value_name = "NAME", alias = "collation")]
+        locale: Option<String>,
         #[command(flatten)]
         args: LoginArgs,
     },

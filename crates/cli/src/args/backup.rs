@@ -50,6 +50,12 @@ On three machines: stop the agents. Then run this on one node; it says how the o
 pub(crate) struct BackupArgs {
     #[command(subcommand)]
     pub(crate) command: Option<BackupCommand>,
+    #[command(flatten)]
+    pub(crate) create: CreateBackupArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct CreateBackupArgs {
     /// Keep the backup under this name until it is deleted
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -65,8 +71,11 @@ pub(crate) struct BackupArgs {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
+    /// The same as `trine backup`
+    #[command(hide = true)]
+    Create(CreateBackupArgs),
     /// Show the base backups, and the times that can be restored
-    List(StoreArgs),
+    List(StoreOrApiArgs),
     /// Show one base backup
     Show(ShowBackupArgs),
     /// Read and check everything in the store that a restore may need
@@ -99,6 +108,22 @@ pub(crate) struct StoreArgs {
     pub(crate) json: bool,
 }
 
+/// Which store, for a command that a node can also carry out for a caller without the store's key.
+#[derive(Debug, Args)]
+pub(crate) struct StoreOrApiArgs {
+    #[command(flatten)]
+    pub(crate) direct: StoreArgs,
+    /// Ask this node's API, instead of the store [default: TRINE_API, on a machine without a node]
+    #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with_all = ["store", "cluster"])]
+    pub(crate) api: Vec<String>,
+    /// A file that contains the token [default: the variable TRINE_TOKEN]
+    #[arg(long, value_name = "FILE", conflicts_with = "store")]
+    pub(crate) token_file: Option<PathBuf>,
+    /// The certificate of the cluster's CA, for https [default: the variable TRINE_CA]
+    #[arg(long, value_name = "FILE", conflicts_with = "store")]
+    pub(crate) ca: Option<PathBuf>,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct VerifyBackupArgs {
     /// Restore the newest state into a scratch directory of the node, start it, and check it
@@ -129,7 +154,7 @@ pub(crate) struct DeleteBackupArgs {
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    pub(crate) store: StoreOrApiArgs,
 }
 
 #[derive(Debug, Args)]

@@ -15,6 +15,27 @@ pub(crate) struct StatusArgs {
     pub(crate) watch: bool,
 }
 
+#[derive(Debug, Args)]
+pub(crate) struct LogsArgs {
+    /// The node [default: the primary]
+    #[arg(value_parser = value::node)]
+    pub(crate) node: Option<trine_protocol::NodeName>,
+    /// Show the agent's log, instead of the database's
+    #[arg(long)]
+    pub(crate) agent: bool,
+    /// How many of the last lines to show, up to 1000
+    #[arg(long, short = 'n', default_value_t = 100, value_name = "NUMBER")]
+    pub(crate) lines: usize,
+    /// Show only lines with this text, in upper or lower case
+    #[arg(long, value_name = "TEXT")]
+    pub(crate) grep: Option<String>,
+    /// Keep showing new lines
+    #[arg(long, short)]
+    pub(crate) follow: bool,
+    #[command(flatten)]
+    pub(crate) target: ClusterArgs,
+}
+
 pub(super) const ALARMS_HELP: &str = "\
 Show what is wrong with the cluster, and what is known about it.
 
@@ -35,6 +56,7 @@ pub(crate) struct AlarmsArgs {
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmsCommand {
     /// Tell other operators that you are handling an alarm
+    #[command(alias = "ack")]
     Acknowledge(AcknowledgeArgs),
 }
 
@@ -129,11 +151,12 @@ database has started; roles whose commits wait for no standby; accounts that can
 different versions of trine; disks with less than 10 % of free space. For a database on a volume, only the \
 last two are checked.
 
-A warning means that losing a node can lose data, or make recovery slow. A note describes something that may \
-be intended.
+A critical finding is a critical alarm: clients fail, or will soon. A warning means that losing a node can \
+lose data, or make recovery slow. A note describes something that may be intended. The agents also run these \
+checks by themselves, and raise an alarm for what is urgent.
 
-The exit code is 0 whatever the check has found (with --json, count the findings), and 1 if no node could be \
-examined. Otherwise, each node that could not be examined is reported as a warning.";
+The exit code is 1 if a finding is critical or no node could be examined, and otherwise 0. A single node \
+that could not be examined is reported as a warning.";
 
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {

@@ -17,6 +17,24 @@ pub(crate) struct RequestArgs {
     pub(crate) timeout: u64,
 }
 
+pub(super) const RESTART_HELP: &str = "\
+Restart the database of one node, or of all nodes in turn.
+
+Standbys restart one at a time, and only if the cluster can spare them. The primary hands over to a standby \
+first, as in a switchover. The agents keep running.";
+
+#[derive(Debug, Args)]
+pub(crate) struct RestartArgs {
+    /// The node
+    #[arg(value_parser = value::node, required_unless_present = "all")]
+    pub(crate) node: Option<NodeName>,
+    /// Restart all nodes, the primary last
+    #[arg(long, conflicts_with = "node")]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) options: RequestArgs,
+}
+
 #[derive(Debug, Args)]
 pub(crate) struct FailoverArgs {
     #[command(flatten)]
@@ -132,6 +150,12 @@ pub(crate) enum NodeCommand {
     CreateSecrets(super::SecretsArgs),
     /// Fill a node's directory from read-only settings and secrets, before each start of its agent
     Prepare(super::PrepareArgs),
+    /// The same as `trine status`
+    #[command(hide = true)]
+    List(super::StatusArgs),
+    /// The same as `trine restart`
+    #[command(hide = true, alias = "reboot")]
+    Restart(RestartArgs),
 }
 
 #[derive(Debug, Args)]

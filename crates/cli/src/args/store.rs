@@ -6,7 +6,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use jiff::ZonedDateTime;
 use trine_store::{RestoreTarget, StoreUrl};
 
-use super::backup::{KeyFileArgs, StoreArgs, parse_target};
+use super::backup::{KeyFileArgs, StoreArgs, StoreOrApiArgs, parse_target};
 use crate::since::{parse_duration, parse_since};
 
 const COPY_HELP: &str = "Copy the base backups and the archived transaction log into another store, for \
@@ -104,7 +104,7 @@ pub(crate) enum HoldCommand {
     /// Keep everything in the store, or one time
     Add(AddHoldArgs),
     /// Show the holds
-    List(StoreArgs),
+    List(StoreOrApiArgs),
     /// Remove a hold, so that its backups can expire
     Remove(RemoveHoldArgs),
 }
@@ -121,7 +121,7 @@ pub(crate) struct AddHoldArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_end)]
     pub(crate) expires: Option<u64>,
     #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    pub(crate) store: StoreOrApiArgs,
 }
 
 #[derive(Debug, Args)]
@@ -133,7 +133,7 @@ pub(crate) struct RemoveHoldArgs {
     #[arg(long)]
     pub(crate) yes: bool,
     #[command(flatten)]
-    pub(crate) store: StoreArgs,
+    pub(crate) store: StoreOrApiArgs,
 }
 
 /// Parses a time in the future. Returns milliseconds since the Unix epoch.

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use trine_api::{BackupRequest, BackupStatus, Client};
 use trine_protocol::NodeName;
 
-use crate::args::BackupArgs;
+use crate::args::CreateBackupArgs;
 use crate::connect;
 use crate::failure::{CliResult, Failure};
 use crate::print;
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the node may be silent about the backup. Its agent has restarted then, or its machine is lost.
 const MAX_SILENCE: Duration = Duration::from_secs(15);
 
-pub(super) async fn create(args: &BackupArgs) -> CliResult {
+pub(super) async fn create(args: &CreateBackupArgs) -> CliResult {
     let request = BackupRequest { name: args.name.clone(), full: args.full };
     if let Some(flaw) = request.flaw() {
         return Err(Failure::wrong_use(flaw));

@@ -2,77 +2,83 @@
 
 use serde_json::json;
 use trine_agent::CatalogView;
-use trine_engine_core::OffsetUnit;
+use trine_api::{RecoveryWindowView, RestorePointView};
 use trine_platform::{BootClock, Clock};
-use trine_store::{Catalog, RecoveryWindow, RestorePoint, RestoreTarget};
+use trine_store::{Catalog, RestoreTarget};
 
-use super::open::open;
-use crate::args::{DeleteBackupArgs, StoreArgs};
-use crate::failure::{CliResult, Failure, error_chain};
+use super::open::{Reach, open, present_list, reach};
+use crate::args::{DeleteBackupArgs, StoreArgs, StoreOrApiArgs};
+use crate::failure::{CliResult, Failure};
 use crate::progress::bytes_bar;
 use crate::{local_time, print};
 
 /// `trine backup list`.
-pub(super) async fn list(args: &StoreArgs) -> CliResult {
-    let store = open(args).await?;
-    let catalog = Catalog::read_with_sizes(&store).await?;
-    if args.json {
-        print::json(&CatalogView(&catalog).list());
+pub(super) async fn list(args: &StoreOrApiArgs) -> CliResult {
+    let list = match reach(args).await? {
+        Reach::Direct(store) => CatalogView(&Catalog::read_with_sizes(&store).await?).list(),
+        Reach::Api(client) => present_list(&client).await?,
+    };
+    if args.direct.json {
+        print::json(&list);
         return Ok(());
     }
-    let (descriptor, windows) = (store.descriptor(), catalog.windows());
-    let unit = OffsetUnit::of_store(descriptor);
-    print::line(format!("{}  {}  {}/", descriptor.cluster, descriptor.engine, descriptor.series));
-    print::line(describe_windows(&windows, unit));
-    if !windows.is_empty() && catalog.plan(&RestoreTarget::Latest).await.is_err() {
+    print::line(format!("{}  {}  {}/", list.cluster, list.engine, list.series));
+    print::line(describe_windows(&list.restorable));
+    if list.ends_with_gap {
         print::line("     then a gap: the newest state can't be restored");
     }
-    if let Some((backup, verification)) = catalog.last_verified() {
+    let verified = list.backups.iter().find(|backup| list.last_verified.as_ref() == Some(&backup.id));
+    if let Some((backup, verification)) =
+        verified.and_then(|backup| Some((backup, backup.verified.as_ref()?)))
+    {
         let time = local_time::with_zone(verification.time_ms);
         print::line(format!("  last verified {time}, backup {}", backup.id));
     }
     print::line(format!("\n{:<21} {:<19} {:<11} {:>9} {:>9}", "BACKUP", "ENDED", "KIND", "SIZE", "STORED"));
-    for backup in &catalog.backups {
+    for backup in &list.backups {
         print::line(format!(
             "{:<21} {:<19} {:<11} {:>9} {:>9}{}",
-            backup.name.clone().unwrap_or_else(|| backup.id.to_string()),
+            backup.name.as_ref().unwrap_or(&backup.id),
             local_time::from_ms(backup.finished_ms),
-            CatalogView::kind(backup),
-            print::bytes(backup.size),
+            backup.kind,
+            print::bytes(backup.size_bytes),
             print::bytes(backup.stored_bytes),
             match backup {
-                _ if catalog.is_broken(backup) => " broken",
-                _ if catalog.is_restorable(backup) => "",
+                _ if backup.is_broken => " broken",
+                _ if backup.has_log => "",
                 _ => " no log",
             },
         ));
-        backup.flaw().iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
+        backup.damage.iter().for_each(|damage| print::line(format!("  ! {}", print::inline(damage))));
     }
-    let (data, log) = (print::bytes(catalog.data_stored_bytes), print::bytes(catalog.log_stored_bytes));
+    let (data, log) = (print::bytes(list.data_stored_bytes), print::bytes(list.log_stored_bytes));
     print::line(format!("\nthe store has {data} of base backups, and {log} of transaction log"));
-    for hold in catalog.holds() {
-        let kept = hold.backup.as_ref().map_or("everything".to_owned(), ToString::to_string);
-        print::line(format!("the hold {} keeps {kept}", hold.name));
+    for hold in &list.holds {
+        print::line(format!(
+            "the hold {} keeps {}",
+            hold.name,
+            hold.backup.as_deref().unwrap_or("everything")
+        ));
     }
-    for end in catalog.dead_tails() {
-        let (epoch, end) = (end.position.epoch, describe_point(end, unit));
+    for end in &list.dead_tails {
+        let (epoch, end) = (end.epoch, describe_point(end));
         print::line(format!(
             "epoch {epoch} has a dead tail, which a failover has left behind\n  up to {end}"
         ));
     }
-    for error in &catalog.damaged {
-        print::line(print::wrap(&format!("! {}", error_chain(error)), 80, 2).join("\n"));
+    for error in &list.damaged {
+        print::line(print::wrap(&format!("! {error}"), 80, 2).join("\n"));
     }
     Ok(())
 }
 
 /// The times that can be restored, one range on each line. Names the gaps by the lines around them.
-pub(super) fn describe_windows(windows: &[RecoveryWindow], unit: OffsetUnit) -> String {
-    let describe = |window: &RecoveryWindow| {
+pub(super) fn describe_windows(windows: &[RecoveryWindowView]) -> String {
+    let describe = |window: &RecoveryWindowView| {
         format!(
             "restorable from {}\n             to {}",
-            describe_point(window.from, unit),
-            describe_point(window.to, unit)
+            describe_point(&window.from),
+            describe_point(&window.to)
         )
     };
     match windows {
@@ -81,10 +87,9 @@ pub(super) fn describe_windows(windows: &[RecoveryWindow], unit: OffsetUnit) -> 
     }
 }
 
-pub(super) fn describe_point(point: RestorePoint, unit: OffsetUnit) -> String {
-    let position = unit.format(point.position);
-    match point.time_ms {
-        Some(time_ms) => format!("{}, position {position}", local_time::with_zone(time_ms)),
+pub(super) fn describe_point(RestorePointView { time_ms, position, .. }: &RestorePointView) -> String {
+    match time_ms {
+        Some(time_ms) => format!("{}, position {position}", local_time::with_zone(*time_ms)),
         None => format!("position {position}"),
     }
 }
@@ -118,14 +123,17 @@ pub(super) async fn verify(args: &StoreArgs) -> CliResult {
 
 /// `trine backup delete`.
 pub(super) async fn delete(args: &DeleteBackupArgs) -> CliResult {
-    let store = open(&args.store).await?;
+    let store = reach(&args.store).await?;
     if !args.yes {
-        let message = format!("a deleted backup of {} is lost for ever", store.descriptor().cluster);
+        let message = format!("once deleted, the backup {} is lost for ever", args.name);
         return Err(Failure::not_safe(message).hint("nothing was changed; confirm with --yes"));
     }
-    let deleted = store.delete_backup(&args.name, BootClock.wall_ms()).await?;
-    if args.store.json {
-        print::json(&json!({"deleted": deleted.id}));
+    let deleted = match store {
+        Reach::Direct(store) => store.delete_backup(&args.name, BootClock.wall_ms()).await?.id.to_string(),
+        Reach::Api(client) => client.delete_backup(args.name.clone()).await?.name,
+    };
+    if args.store.direct.json {
+        print::json(&json!({"deleted": deleted}));
     } else {
         print::line(format!("deleted the backup {}", args.name));
     }

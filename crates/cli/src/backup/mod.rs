@@ -1,7 +1,7 @@
 //! `trine backup`, `trine restore`, `trine clone` and `trine store`.
 //!
-//! Only a new backup needs the cluster. All other commands read the store themselves, so that they work when
-//! all nodes are lost.
+//! Only a new backup needs the cluster. All other commands can read the store themselves, so that they work
+//! when all nodes are lost.
 
 mod check;
 mod copy;
@@ -28,7 +28,8 @@ pub(crate) use volume::with_preset;
 /// `trine backup` and its subcommands.
 pub(crate) async fn backup(args: &BackupArgs) -> CliResult {
     match &args.command {
-        None => create::create(args).await,
+        None => create::create(&args.create).await,
+        Some(BackupCommand::Create(args)) => create::create(args).await,
         Some(BackupCommand::List(args)) => list::list(args).await,
         Some(BackupCommand::Show(args)) => show::show(args).await,
         Some(BackupCommand::Verify(args)) if args.deep => verify_deep::verify_deep(args).await,

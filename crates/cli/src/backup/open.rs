@@ -2,10 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use trine_api::{BackupList, Client};
 use trine_config::{Config, StoreConfig, load_store_keys};
+use trine_platform::{BootClock, Clock as _};
 use trine_store::{Descriptor, Store, StoreError, StoreUrl};
 
-use crate::args::StoreArgs;
+use crate::args::{ClusterArgs, StoreArgs, StoreOrApiArgs};
 use crate::failure::{CliResult, Failure};
 use crate::local_time;
 use crate::place::Place;
@@ -29,6 +31,42 @@ impl StoreAddress {
         let StoreConfig { url, key_file, allow_unconditional, .. } = store;
         Ok(Self { url, key_file, cluster: cluster.or(Some(cluster_id)), allow_unconditional })
     }
+}
+
+/// The way to a store.
+pub(super) enum Reach {
+    Direct(Store),
+    Api(Client),
+}
+
+pub(super) async fn reach(args: &StoreOrApiArgs) -> CliResult<Reach> {
+    let (api, token_file, ca) = (args.api.clone(), args.token_file.clone(), args.ca.clone());
+    let (target, direct) = (ClusterArgs { api, token_file, ca, ..ClusterArgs::default() }, &args.direct);
+    let is_named =
+        direct.dir.is_some() || direct.config.is_some() || direct.from.is_some() || direct.cluster.is_some();
+    let is_remote =
+        !is_named && !target.addresses().is_empty() && matches!(Place::find(None, None), Ok(None));
+    if is_remote || !args.api.is_empty() {
+        return Ok(Reach::Api(crate::connect::to_cluster(&target)?.client));
+    }
+    open(direct).await.map(Reach::Direct)
+}
+
+/// The content of the store as of now. A node pauses between two readings, and answers with the last one.
+pub(super) async fn present_list(client: &Client) -> CliResult<BackupList> {
+    const MAX_TRIES: usize = 15;
+    let since_ms = BootClock.wall_ms();
+    let mut read = client.backups(since_ms).await?;
+    for _ in 1..MAX_TRIES {
+        if read.read_ms < since_ms {
+            tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+            read = client.backups(since_ms).await?;
+        }
+    }
+    if read.read_ms < since_ms {
+        crate::print::note(format!("this is the store as of {}", local_time::from_ms(read.read_ms)));
+    }
+    Ok(read.list)
 }
 
 /// Opens the store that the arguments name.

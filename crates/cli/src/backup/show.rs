@@ -2,10 +2,8 @@
 
 use serde_json::json;
 use trine_agent::CatalogView;
-use trine_engine_core::OffsetUnit;
 use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
 
-use super::hold::hold_json;
 use super::list::describe_point;
 use super::open::open;
 use crate::args::ShowBackupArgs;
@@ -20,12 +18,15 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
             .hint("`trine backup list` shows the backups")
     })?;
     let holds: Vec<_> = catalog.holds().filter(|hold| hold.keeps(&backup.id)).collect();
-    let unit = OffsetUnit::of_store(store.descriptor());
+    let view = CatalogView(&catalog);
     if args.store.json {
-        let mut value = json!(CatalogView(&catalog).backup(backup));
+        let mut value = json!(view.backup(backup));
         if let Some(fields) = value.as_object_mut() {
             fields.insert("chain".to_owned(), json!(backup.chain));
-            fields.insert("holds".to_owned(), holds.into_iter().map(hold_json).collect());
+            fields.insert(
+                "holds".to_owned(),
+                holds.into_iter().map(|hold| json!(CatalogView::hold(hold))).collect(),
+            );
         }
         print::json(&value);
         return Ok(());
@@ -41,7 +42,9 @@ pub(super) async fn show(args: &ShowBackupArgs) -> CliResult {
     row("began", &local_time::with_zone(backup.started_ms));
     row(
         "ended",
-        &describe_point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }, unit),
+        &describe_point(
+            &view.point(RestorePoint { position: backup.end, time_ms: Some(backup.finished_ms) }),
+        ),
     );
     row("size", &format!("{}, {} stored", print::bytes(backup.size), print::bytes(backup.stored_bytes)));
     backup.flaw().iter().for_each(|damage| row("damage", damage));

@@ -377,8 +377,17 @@ async fn wait_healthy(
 
 /// Whether all nodes work, beside an alarm that no wait would end.
 fn serves_beside_alarm(status: &Status) -> bool {
-    use trine_protocol::AlarmKind::{CertificateExpiryClose, TwoWriters};
-    (status.has(TwoWriters) || status.has(CertificateExpiryClose))
+    use trine_protocol::AlarmKind as A;
+    [
+        A::TwoWriters,
+        A::CertificateExpiryClose,
+        A::DiskNearlyFull,
+        A::WraparoundClose,
+        A::ProbeRefused,
+        A::ReadOnly,
+    ]
+    .into_iter()
+    .any(|kind| status.has(kind))
         && status
             .nodes
             .iter()

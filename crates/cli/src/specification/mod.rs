@@ -5,14 +5,14 @@ mod text;
 use std::path::Path;
 use std::time::Duration;
 
-use trine_api::{Accepted, NodeState, SettingsRequest, Status};
+use trine_api::SettingsRequest;
 use trine_config::typed::{read_text, shorten};
 use trine_config::{ConfigError, typed_key};
 
 use crate::args::{ApplyArgs, SetArgs, SettingsArgs, SettingsChangeArgs, UnsetArgs};
 use crate::confirm::confirm;
 use crate::failure::{CliResult, Exit, Failure};
-use crate::{connect, print, rollout, wait};
+use crate::{connect, print, rollout};
 
 /// `trine set`.
 pub(crate) async fn set(args: &SetArgs) -> CliResult {
@@ -106,13 +106,8 @@ async fn change(options: &SettingsChangeArgs, mut request: SettingsRequest) -> C
     let timeout = Duration::from_secs(options.request.timeout);
     // A command that is repeated after an interruption waits for the rest.
     rollout::follow(&client, plan.revision, timeout).await?;
-    // A rollout can end with its switchover. A script's next step needs the former primary as a standby.
-    if let Ok(before) = before
-        && let Some(former) = before.primary.as_ref().filter(|name| wait::runs(&before, name))
-    {
-        let is_away = |s: &Status| s.node(former).is_none_or(|n| n.state == NodeState::Unreachable);
-        let is_done = |s: &Status| s.epoch == before.epoch || wait::runs(s, former) || is_away(s);
-        wait::until_done(&client, &Accepted::default(), &is_done, None, timeout).await?;
+    if let Ok(before) = before {
+        rollout::await_former_primary(&client, &before, timeout).await?;
     }
     if is_json {
         print::json(&plan);

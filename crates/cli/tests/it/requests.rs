@@ -31,7 +31,10 @@ struct FakeCluster {
 impl FakeCluster {
     fn into_agent(self) -> FakeAgent {
         let examined = vec!["n1".parse().unwrap(), "n2".parse().unwrap()];
-        let found = self.refuse.clone().map_or(Ok(Findings { findings: self.found.clone(), examined }), Err);
+        let found = self
+            .refuse
+            .clone()
+            .map_or(Ok(Findings { findings: self.found.clone(), examined, verdict: None }), Err);
         FakeAgent {
             on_examine: Box::new(move || found.clone()),
             on_request: Box::new(move |request, _, status| self.answer(request, status)),

@@ -82,6 +82,12 @@ pub trait Accounts: Send + Sync {
         password: &str,
     ) -> Result<(), EngineError>;
 
+    /// Checks that this node's database knows the locale of an [`ApplicationChange::CreateDatabase`].
+    ///
+    /// # Errors
+    /// The database does not know it, or does not answer.
+    async fn check_locale(&self, locale: &str) -> Result<(), EngineError>;
+
     /// On a primary: gives a right to a user of these databases. Returns what was done, for people.
     ///
     /// # Errors

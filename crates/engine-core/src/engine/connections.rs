@@ -62,11 +62,11 @@ pub trait Connections: Send + Sync {
 /// Lists, ends, throttles and moves the sessions of SQL clients.
 #[async_trait]
 pub trait ClientSessions: Send + Sync {
-    /// The sessions and the costliest statements of this node's database.
+    /// The sessions of this node's database, and on request its costliest statements.
     ///
     /// # Errors
     /// The database does not answer.
-    async fn activity(&self) -> Result<DatabaseActivity, EngineError>;
+    async fn activity(&self, with_statements: bool) -> Result<DatabaseActivity, EngineError>;
 
     /// Ends a session of [`activity`](Self::activity), or only its statement. Returns whether there is one.
     ///

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use trine_protocol::NodeName;
+use trine_protocol::{NodeName, Supply};
 
 use crate::{CommitTimes, EngineError, Finding, Measurements, ReplayFault, Verification};
 
@@ -62,6 +62,13 @@ pub trait Diagnostics: Send + Sync {
     /// # Errors
     /// [`EngineError::NotRunning`], or an error of the database. In both cases nothing is known.
     async fn diagnose(&self) -> Result<Vec<Finding>, EngineError>;
+
+    /// On a primary: the sequence or `AUTO_INCREMENT` column that has used the largest share of its values.
+    /// Looks into every database, so the caller sets a deadline.
+    ///
+    /// # Errors
+    /// As for [`diagnose`](Self::diagnose).
+    async fn fullest_sequence(&self) -> Result<Option<Supply>, EngineError>;
 
     /// Runs a query as `app`, with the defaults that a client gets. Returns the database's error, if the
     /// password, the load or the state of the database is not its cause.

@@ -15,7 +15,7 @@ use crate::dialect::mysql::{EPOCH_UUID, GtidSet};
 use crate::dialect::{Dialect, mariadb, mysql};
 use crate::epoch_table::EpochRecord;
 use crate::log_end::{self, OwnTransactions};
-use crate::session::MysqlSession;
+use crate::session::{MysqlSession, USER, column};
 use crate::state::Mysql;
 
 /// From MariaDB 12 on, `read_only` is an enum. As a number or a condition, each of its values would be 0.
@@ -71,6 +71,20 @@ impl Mysql {
             Dialect::MariaDb => mariadb::own_transactions(session, self.config.server_id).await,
             Dialect::MySql => mysql::own_transactions(session).await,
         }
+    }
+
+    /// Returns when a person has last set `read_only` or `super_read_only`, in microseconds. MariaDB does not
+    /// record this, but there the user of `trine sql` lacks the privilege.
+    pub(crate) async fn unguarded_at(&self, session: &mut MysqlSession) -> Result<Option<u64>, EngineError> {
+        if self.config.dialect != Dialect::MySql {
+            return Ok(None);
+        }
+        let asked = format!(
+            "select cast(unix_timestamp(max(set_time)) * 1000000 as unsigned) \
+             from performance_schema.variables_info \
+             where variable_name in ('read_only', 'super_read_only') and set_user <> '{USER}'"
+        );
+        Ok(session.row("report who has set read_only", &asked).await?.and_then(|row| column(&row, 0)))
     }
 
     /// Returns whether the database takes clients' writes.

@@ -11,7 +11,8 @@ use crate::state::Mysql;
 const ACTION: &str = "list its sessions";
 
 /// The sessions that are neither the cluster's nor the server's own.
-const LISTED: &str = "user not in ('trine', 'trine_replication', 'system user', 'event_scheduler')";
+pub(super) const LISTED: &str =
+    "user not in ('trine', 'trine_replication', 'system user', 'event_scheduler')";
 
 /// Each session that waits for the definition of a table, with each session that uses this table.
 const TABLE_WAITS: &str = "select distinct wt.processlist_id, gt.processlist_id \
@@ -31,7 +32,7 @@ fn text(row: &Row, at: usize) -> Option<String> {
 }
 
 impl Mysql {
-    pub(crate) async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+    pub(crate) async fn activity(&self, with_statements: bool) -> Result<DatabaseActivity, EngineError> {
         let query = format!(
             "select p.id, p.user, p.db, p.command = 'Sleep', p.time, timestampdiff(second, t.trx_started, \
              now()), \
@@ -76,7 +77,7 @@ impl Mysql {
             DatabaseActivity::MAX_TEXT,
             DatabaseActivity::MAX_STATEMENTS
         );
-        let costs = session.rows(ACTION, &query).await?;
+        let costs = if with_statements { session.rows(ACTION, &query).await? } else { Vec::new() };
         let statements = costs.iter().map(|row| {
             StatementCost::new(
                 text(row, 0).unwrap_or_default(),

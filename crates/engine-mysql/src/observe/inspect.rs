@@ -216,6 +216,7 @@ impl Mysql {
             let received = status.received.number.max(last);
             self.follow_epochs(&mut session, log_end::epoch_of(last)).await;
             seen.role = Some(Role::Standby);
+            seen.unguarded_at = self.unguarded_at(&mut session).await?;
             // A first copy that has no transactions is older than every epoch. 2 is the first epoch that it
             // can lead.
             seen.timeline = Some(log_end::epoch_of(received).0.max(1));

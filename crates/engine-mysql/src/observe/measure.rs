@@ -8,6 +8,7 @@ use mysql_async::prelude::FromValue;
 use trine_engine_core::guard::blocking;
 use trine_engine_core::measurements::short_version;
 use trine_engine_core::{CommitTimes, ConnectionCounts, EngineError, Measurements};
+use trine_platform::DiskRole;
 
 use crate::dialect::Dialect;
 use crate::file_sizes::FileSizes;
@@ -62,6 +63,8 @@ impl Mysql {
         let transactions: BTreeMap<u64, u64> = pairs(&mut session, TRANSACTIONS).await?;
         let (connections, oldest_transaction) = count_clients(&clients, &transactions);
         let commits = count_of(self.log_end(&mut session).await?.number);
+        let (supplies, lock_waits) =
+            (super::supplies::limits(&mut session).await?, self.long_waits(&mut session).await?);
         drop(session);
         let data = self.paths.data.clone();
         let files = blocking(move || FileSizes::read(&data)).await;
@@ -86,6 +89,14 @@ impl Mysql {
             deadlocks: Some(deadlocks),
             cache_hits: reads.zip(misses).map(|(reads, misses)| reads.saturating_sub(misses)),
             cache_misses: misses,
+            supplies,
+            space: vec![
+                (DiskRole::Data, "data".to_owned(), size.saturating_sub(files.temporary)),
+                (DiskRole::Data, "temporary tables".to_owned(), files.temporary),
+                (DiskRole::Log, "binlogs".to_owned(), log_size - files.received),
+                (DiskRole::Log, "relay logs".to_owned(), files.received),
+            ],
+            lock_waits,
             ..Measurements::default()
         })
     }
@@ -133,7 +144,10 @@ const fn session_settings(dialect: Dialect) -> &'static str {
 }
 
 /// Runs a query and returns its first two columns.
-async fn pairs<K, V>(session: &mut MysqlSession, statement: &str) -> Result<BTreeMap<K, V>, EngineError>
+pub(super) async fn pairs<K, V>(
+    session: &mut MysqlSession,
+    statement: &str,
+) -> Result<BTreeMap<K, V>, EngineError>
 where
     K: FromValue + Ord,
     V: FromValue,

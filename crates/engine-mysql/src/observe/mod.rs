@@ -8,3 +8,4 @@ pub(super) mod long_transactions;
 pub(super) mod measure;
 mod pages;
 pub(super) mod stalled_commit;
+mod supplies;

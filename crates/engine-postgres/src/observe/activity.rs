@@ -35,7 +35,7 @@ fn text(row: &Row, at: usize) -> Option<String> {
 }
 
 impl Postgres {
-    pub(crate) async fn activity(&self) -> Result<DatabaseActivity, EngineError> {
+    pub(crate) async fn activity(&self, with_statements: bool) -> Result<DatabaseActivity, EngineError> {
         let [user, database, statement] = ["coalesce(usename, backend_type)", "datname", "query"].map(bytes);
         let query = format!(
             "select pid, {user}, {database}, application_name, \
@@ -62,9 +62,9 @@ impl Postgres {
             statement: text(row, 9),
             client: None,
         });
-        let statements = self.statement_costs(&session).await.map_err(|error| error.chain());
+        let statements = if with_statements { self.statement_costs(&session).await } else { Ok(Vec::new()) };
         self.return_session(session);
-        Ok(DatabaseActivity::new(sessions.collect(), statements))
+        Ok(DatabaseActivity::new(sessions.collect(), statements.map_err(|error| error.chain())))
     }
 
     async fn statement_costs(&self, session: &PgSession) -> Result<Vec<StatementCost>, EngineError> {

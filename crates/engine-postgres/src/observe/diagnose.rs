@@ -39,6 +39,11 @@ const USER_SLOTS: &str = "select case slot_type when 'logical' then format('%s (
 const OLD_PREPARED: &str = "select format('%s (%s in %s)', gid, owner, database) from pg_prepared_xacts \
     where prepared < now() - interval '1 hour' order by 1";
 
+/// Other roles may be meant to expire, as those of a secret manager are.
+const EXPIRING: &str = "select format('%s (%s)', rolname, rolvaliduntil) from pg_roles r where rolcanlogin \
+    and rolvaliduntil between now() - interval '7 days' and now() + interval '14 days' \
+    and exists (select from pg_database where datdba = r.oid) order by 1";
+
 /// Settings in a file that take effect only after a restart. PostgreSQL keeps the flag of a setting that was
 /// added to a file and removed again.
 const PENDING: &str = "select name from pg_settings where pending_restart \
@@ -100,6 +105,12 @@ impl Postgres {
             found.extend(slot_findings(texts(&session, USER_SLOTS).await?));
             found.extend(self.logical_slot_finding(&session).await?);
             found.extend(prepared_findings(texts(&session, OLD_PREPARED).await?));
+            found.extend(Finding::urgent(
+                "the password of a database's owner expires",
+                texts(&session, EXPIRING).await?,
+                "From this time on, its logins fail.",
+                "alter role … valid until 'infinity'",
+            ));
             found.extend(self.role_findings(&session).await?);
             found.extend(self.unlogged_finding().await?);
         } else {
@@ -126,7 +137,7 @@ impl Postgres {
     }
 
     /// Opens a new session, so that its time limits affect nothing else.
-    async fn limited_session(&self, database: &str) -> Result<PgSession, EngineError> {
+    pub(super) async fn limited_session(&self, database: &str) -> Result<PgSession, EngineError> {
         let session = self.new_session_in(database).await?;
         session
             .run(
@@ -164,7 +175,7 @@ fn describe_scope(database: Option<&str>, role: Option<&str>) -> String {
 fn settings_findings(fixed: &[(&str, &str, &str)], now: &BTreeMap<String, String>) -> Vec<Finding> {
     let differs = |&(name, must, why): &(&str, &str, &str)| {
         let is = now.get(name).filter(|is| *is != must)?;
-        Finding::warning(
+        Finding::urgent(
             "a setting was changed while the database runs",
             vec![name.to_owned()],
             &format!("It is {is}, and must be {must}: {why}."),
@@ -203,7 +214,7 @@ fn rule_findings(
     const NAME: &str = "synchronous_standby_names";
     let must = sync_names(&live.sync, suffix);
     let is = now.get(NAME).filter(|is| live.settled && **is != must)?;
-    Finding::warning(
+    Finding::urgent(
         "a setting was changed while the database runs",
         vec![NAME.into()],
         &format!("It is {is:?}, and must be {must:?}: the key sync.acks decides what commits wait for."),
@@ -279,7 +290,7 @@ fn archive_finding(file: &str, fails: bool, waiting: i64, is_unset: bool) -> Opt
         (false, true) => format!("archive_command fails for {file} ({waiting} files wait)"),
         (false, false) => return None,
     };
-    Finding::warning(
+    Finding::urgent(
         "WAL is not being archived",
         vec![place],
         "WAL is retained until it is archived, and fills the disk. A restore ends where the archive ends.",
@@ -293,7 +304,7 @@ fn archive_findings(rows: &[Row]) -> Option<Finding> {
 }
 
 fn prepared_findings(transactions: Vec<String>) -> Option<Finding> {
-    Finding::warning(
+    Finding::urgent(
         "prepared transactions older than an hour",
         transactions,
         "They keep their locks, even after a failover, and vacuum can't remove dead rows.",

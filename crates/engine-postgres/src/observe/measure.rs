@@ -101,7 +101,7 @@ impl Postgres {
             Some((node, missing(row, 2)))
         };
         let count = |column| number(&figures, column).unwrap_or(0);
-        Ok(Measurements {
+        let mut measured = Measurements {
             version: Some(short_version(&figures.get::<_, String>(0)).to_owned()),
             started_at: duration(&figures, 1),
             pending_restart: Some(figures.get(2)),
@@ -126,14 +126,17 @@ impl Postgres {
             slots: Some(slots.iter().map(|row| (row.get(0), missing(row, 1))).collect()),
             // Without a limit, the setting is -1.
             max_slot_log: number(&figures, 16),
-        })
+            ..Measurements::default()
+        };
+        super::supplies::add_to(&mut measured, client).await?;
+        Ok(measured)
     }
 }
 
-fn number(row: &Row, column: usize) -> Option<u64> {
+pub(super) fn number(row: &Row, column: usize) -> Option<u64> {
     u64::try_from(row.get::<_, Option<i64>>(column)?).ok()
 }
 
-fn duration(row: &Row, column: usize) -> Option<Duration> {
+pub(super) fn duration(row: &Row, column: usize) -> Option<Duration> {
     Duration::try_from_secs_f64(row.get::<_, Option<f64>>(column)?.max(0.0)).ok()
 }

@@ -10,4 +10,5 @@ pub(super) mod measure;
 mod read_offset;
 pub(super) mod senders;
 pub(super) mod stalled_commit;
+mod supplies;
 pub(super) mod writer_probe;

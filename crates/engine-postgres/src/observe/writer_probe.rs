@@ -13,7 +13,9 @@ const OPTIONS: &str = "-c synchronous_commit=on -c search_path=pg_catalog";
 /// Commits an empty message: about 100 bytes of log, and no table. If the write of an earlier probe still
 /// waits for the standbys, there is no second write: its session would stay until the standbys are back, and
 /// such sessions would use up all connections. The probes of other nodes in the same second do not count.
-const WRITE: &str = "select pg_logical_emit_message(true, 'trine', '') where not exists (select from \
+/// Unlike a row, a message can be written in a read-only transaction.
+const WRITE: &str = "select pg_logical_emit_message(true, 'trine', ''), \
+    current_setting('transaction_read_only') where not exists (select from \
     pg_stat_get_activity(null) where application_name = 'trine_probe' and wait_event = 'SyncRep' \
     and query_start < now() - interval '0.5 s')";
 
@@ -53,13 +55,19 @@ impl WriterProbe for PostgresProbe {
             drop(client);
             answer
         };
-        match tokio::join!(write, connection).0 {
-            Ok(rows) if rows.iter().any(|row| matches!(row, SimpleQueryMessage::Row(_))) => {
-                Ok(ProbeAnswer::Written)
-            }
-            Ok(_) => Ok(ProbeAnswer::WritesWait),
-            Err(error) => refusal(error),
-        }
+        let messages = match tokio::join!(write, connection).0 {
+            Ok(messages) => messages,
+            Err(error) => return refusal(error),
+        };
+        let read_only = messages.iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => row.try_get(1).ok().flatten(),
+            _ => None,
+        });
+        Ok(match read_only {
+            Some("off") => ProbeAnswer::Written,
+            Some(_) => ProbeAnswer::ReadOnly("default_transaction_read_only is on".to_owned()),
+            None => ProbeAnswer::WritesWait,
+        })
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
+use tokio_postgres::error::SqlState;
 use trine_engine_core::{EngineError, SyncSetting};
 use trine_protocol::Epoch;
 
@@ -43,9 +44,14 @@ impl Postgres {
             return Ok(());
         }
         if !same && (stricter || !now.settled || Self::needs_intermediate_rule(&now.sync, setting)) {
+            let must_prove = now.passing && self.primary_state(&session).await?.is_some();
+            if must_prove {
+                // At the wraparound there is no proof, and reads would wait under the intermediate rule.
+                session.run("get a transaction ID", "begin; select txid_current(); rollback").await?;
+            }
             self.apply_sync(&session, &SyncSetting::Wait).await?;
             if now.passing {
-                if self.primary_state(&session).await?.is_some() {
+                if must_prove {
                     self.prove_waiting(&session).await?;
                 }
                 self.write_live(&LiveSettings { passing: false, ..self.live() })?;
@@ -183,7 +189,7 @@ impl Postgres {
     }
 
     pub(crate) async fn pass_barrier(&self, epoch: Epoch) -> Result<(), EngineError> {
-        let session = self.session().await?;
+        let (database, session) = (self.database_pid()?, self.session().await?);
         let primary = self.must_be_primary(&session, "pass a barrier").await?;
         if primary.timeline != epoch.0 {
             let why = format!("it is the primary of timeline {}", primary.timeline);
@@ -193,12 +199,31 @@ impl Postgres {
         // epoch from opening.
         let mark = "select pg_logical_emit_message(true, 'trine', $1)";
         let done = session.client.execute(mark, &[&format!("epoch {epoch} of {}", self.config.me)]).await;
-        done.map_err(EngineError::sql("commit the barrier"))?;
+        match done {
+            Err(error) if error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
+                self.pass_without_commit(&session, database).await?;
+            }
+            done => done.map(drop).map_err(EngineError::sql("commit the barrier"))?,
+        }
         // After a cancelled wait, PostgreSQL only sends a warning, and still reports the commit as done.
         if session.notices().iter().any(|n| n.contains(WARNING)) {
             return Err(EngineError::BarrierCancelled(epoch));
         }
         self.return_session(session);
         Ok(())
+    }
+
+    /// Near the wraparound, PostgreSQL assigns no transaction ID, but still answers reads and runs `VACUUM`.
+    /// A record without a transaction proves as much as a commit, once the sync rule has flushed it.
+    async fn pass_without_commit(&self, session: &PgSession, database: u32) -> Result<(), EngineError> {
+        let failed = || EngineError::sql("pass the barrier without a transaction ID");
+        let written =
+            session.client.query_one("select pg_logical_emit_message(false, 'trine', '')::text", &[]);
+        let end: String = written.await.map_err(failed())?.get(0);
+        let is_flushed = "select pg_current_wal_flush_lsn() >= $1::text::pg_lsn";
+        while !session.client.query_one(is_flushed, &[&end]).await.map_err(failed())?.get::<_, bool>(0) {
+            sleep(10 * POLL_INTERVAL).await;
+        }
+        self.await_sync_rule(database).await
     }
 }

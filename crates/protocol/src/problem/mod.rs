@@ -47,6 +47,17 @@ impl AlarmKind {
         format!("{}/{node}", self.facts().id)
     }
 
+    /// Returns the kinds that say the same more urgently. Beside one of them, this kind is not shown.
+    #[must_use]
+    pub const fn worse(self) -> &'static [Self] {
+        match self {
+            Self::DiskFilling => &[Self::DiskNearlyFull, Self::DiskSpace],
+            Self::DiskNearlyFull => &[Self::DiskSpace],
+            Self::Wraparound => &[Self::WraparoundClose],
+            _ => &[],
+        }
+    }
+
     /// Returns what a person should do.
     #[must_use]
     pub fn remedy(self, about: Option<&NodeName>) -> String {

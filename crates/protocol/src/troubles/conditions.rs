@@ -89,8 +89,16 @@ pub(super) fn present_troubles(
     }
     // These troubles say why the writer endpoint serves nobody.
     let is_cause = |id: &&str| by_id.get(*id).is_some_and(|t| t.severity == TroubleSeverity::Critical);
-    if [NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS].iter().any(is_cause) {
+    if [NO_PRIMARY, NOT_OPEN, TOO_FEW_STANDBYS, AlarmKind::LastSurvivor.facts().id].iter().any(is_cause) {
         by_id.remove(AlarmKind::WriterEndpoint.facts().id);
+        by_id.remove(AlarmKind::ReadOnly.facts().id);
+    }
+    // Whoever is paged only for critical alarms must learn who holds the connections.
+    let full = state.primary().and_then(|primary| by_id.get(&AlarmKind::Connections.id_for(primary)));
+    if let Some(full) = full.map(|trouble| trouble.text.clone())
+        && let Some(failing) = by_id.get_mut(AlarmKind::WriterEndpoint.facts().id)
+    {
+        failing.text = cut_text(&format!("{}. {full}", failing.text)).to_owned();
     }
     by_id
 }

@@ -42,7 +42,9 @@ fn is_told(s: &Scenario, what: &str, node: &str) -> Result<()> {
         "{}: {problem:?}",
         status.health
     );
-    let doctor = s.cluster.trine_ok(&["doctor"])?;
+    let doctor = s.cluster.trine(&["doctor"])?;
+    ensure!(doctor.status.code() == Some(1), "{doctor:?}");
+    let doctor = String::from_utf8(doctor.stdout)?;
     ensure!(
         doctor.contains("the copies of the data differ") && doctor.contains("trine node rebuild"),
         "{doctor}"

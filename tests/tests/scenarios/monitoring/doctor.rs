@@ -25,7 +25,7 @@ fn examine(s: &Scenario) -> Result<Findings> {
     let text = s.cluster.trine_ok(&["doctor", "--json"])?;
     let mut found: Findings = serde_json::from_str(&text).with_context(|| text.clone())?;
     // The free space of this machine's disk does not depend on the tests, so this finding is ignored.
-    found.findings.retain(|f| f.what != "little free space on a disk");
+    found.findings.retain(|f| f.what != "little free space on a disk" && !f.what.ends_with("(disk-filling)"));
     for what in ["the cluster has no backups", "the cluster has no notifications"] {
         let at = found.findings.iter().position(|f| f.what == what && f.severity == "note");
         found.findings.remove(at.with_context(|| format!("doctor does not say that {what}"))?);

@@ -3,5 +3,8 @@
 mod alarms;
 mod availability;
 mod doctor;
+mod full_disks;
+mod incidents;
 mod notifications;
 mod prometheus;
+mod wraparound;

@@ -124,11 +124,13 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     for n in ["n1", "n2", "n3"] {
         cluster.start_node(n)?;
     }
-    let healthy = cluster.wait_healthy();
-    if healthy.is_err() {
-        eprintln!("{}", cluster.describe());
-    }
-    let status = healthy?;
+    // The cluster can't check its endpoints until it has the password of `app`.
+    let is_up = |s: &trine_tests::StatusOutput| {
+        s.sync.standbys.len() == 2 && s.more["troubles"].to_string().contains("probe-refused")
+    };
+    let status = cluster.wait_status("two standbys", Duration::from_secs(120), is_up);
+    let status = status.inspect_err(|_| eprintln!("{}", cluster.describe()))?;
+    ensure!(status.health == "degraded", "{status:?}");
     ensure!(status.primary.as_deref() == Some("n1"), "the adopted copy does not lead: {:?}", status.primary);
     checks::copies_identical(&cluster)?;
     for n in ["n1", "n2", "n3"] {
@@ -147,6 +149,7 @@ fn an_existing_directory_becomes_the_primary_and_the_others_its_clones() -> Resu
     ensure!(said.contains("pg_hba.conf rejects"), "{said}");
     fs::write(old.join("password"), "well-known")?;
     cluster.trine_ok(&["rotate", "password", "app", "--yes", "--from", &format!("{sockets}/password")])?;
+    cluster.wait_healthy()?;
     imports_accounts(&cluster, &sockets)?;
     let dsn = cluster.endpoints()?.writer;
     checks::select(&cluster, &dsn, "create table after as select 1", Duration::from_secs(10)).map(drop)

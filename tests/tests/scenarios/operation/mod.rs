@@ -3,6 +3,7 @@
 mod addresses;
 mod applications;
 mod bad_input;
+mod daily_work;
 mod local_up;
 mod members;
 mod mistakes;

@@ -77,6 +77,7 @@ pub(crate) fn vote_finding(node: &Failover) -> Option<Finding> {
         what: "the voters are not those of trine.toml".to_owned(),
         places,
         more: 0,
+        is_urgent: false,
         why: "The loss of one more node may leave the cluster without a majority.".to_owned(),
         remedy: "do what is said for each node. A change of trine.toml needs a restart of the agent."
             .to_owned(),

@@ -11,6 +11,7 @@ mod restraints;
 #[cfg(test)]
 mod tests;
 mod troubles;
+mod verdict;
 
 pub(crate) use checks::{CheckRequest, own_checks};
 pub(crate) use context::Context;
@@ -18,3 +19,4 @@ pub(crate) use monitor::run_trouble_monitor;
 pub(crate) use restraint_requests::{held_repairs, restrain, warning};
 pub(crate) use restraints::run_restraints;
 pub(crate) use troubles::{acknowledge, alarms, degrades, find_trouble, troubles};
+pub(crate) use verdict::verdict;

@@ -13,8 +13,17 @@ pub(crate) fn troubles(state: &ClusterState, cluster_view: &ClusterView) -> Vec<
     let fresh = recent().map(|(name, full)| (name, &full.report)).collect();
     let problems = recent().map(|(name, full)| (name, full.known_problems())).collect();
     let ending = state.ending(&fresh, &problems);
+    let is_outdone = |id: &str, trouble: &Trouble| {
+        state.troubles.iter().any(|(other, worse)| {
+            AlarmKind::of(id).worse().contains(&AlarmKind::of(other))
+                && worse.about == trouble.about
+                && worse.alarm_since_ms.is_some()
+                && !ending.contains(other)
+        })
+    };
+    let listed = state.troubles.iter().filter(|(id, trouble)| !is_outdone(id, trouble));
     let mut shown: Vec<TroubleView> =
-        state.troubles.iter().map(|(id, trouble)| view(id, trouble, ending.contains(id))).collect();
+        listed.map(|(id, trouble)| view(id, trouble, ending.contains(id))).collect();
     shown.sort_by_key(|t| (t.alarm_since_ms.is_none(), Reverse(t.severity), t.since_ms));
     shown
 }
@@ -42,6 +51,7 @@ fn view(id: &str, trouble: &Trouble, ending: bool) -> TroubleView {
         id: id.to_owned(),
         severity: trouble.severity,
         about: trouble.about.clone(),
+        title: AlarmKind::of(id).facts().title.to_owned(),
         text: trouble.text.clone(),
         since_ms: trouble.since_ms,
         alarm_since_ms: trouble.alarm_since_ms,

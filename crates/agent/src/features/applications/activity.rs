@@ -36,7 +36,7 @@ pub(crate) async fn activity(node: &Context) -> Result<Activity, ApiError> {
 pub(crate) async fn own_activity(node: &Context) -> Result<DatabaseActivity, String> {
     let sessions = node.sessions.as_ref().ok_or(NO_SESSIONS)?;
     let (found, placed) = tokio::join!(
-        timeout(DATABASE_TIMEOUT, sessions.activity()),
+        timeout(DATABASE_TIMEOUT, sessions.activity(true)),
         placed_sessions(&node.endpoints, node.me())
     );
     let mut found = found.map_err(|_| "its database does not answer")?.map_err(|error| error.chain())?;

@@ -57,7 +57,14 @@ pub(super) fn plan(
                 ));
             }
         }
-        CreateDatabase { name, owner: named } => {
+        CreateDatabase { name, owner: named, locale } => {
+            let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-.@".contains(c);
+            if let Some(odd) = locale
+                .as_ref()
+                .filter(|l| !(1..=MAX_NAME_BYTES).contains(&l.len()) || !l.chars().all(is_plain))
+            {
+                return Err(format!("{odd:?} can't be a locale: use a name such as C or de_DE.UTF-8"));
+            }
             let owner = named.as_ref().unwrap_or(name);
             check_new_name(name)?;
             if present.database(name).is_some() {
@@ -139,7 +146,11 @@ mod tests {
     #[test]
     fn names_that_would_be_cut_shared_or_mistaken_are_refused() {
         let create = |name: &str, kind| {
-            plan(&CreateDatabase { name: name.into(), owner: None }, &Applications::default(), kind)
+            plan(
+                &CreateDatabase { name: name.into(), owner: None, locale: None },
+                &Applications::default(),
+                kind,
+            )
         };
         for name in ["", "trine ", "TRINE_admin", "a\0b", "system user", &"ö".repeat(32)] {
             assert!(create(name, EngineKind::Postgres).is_err(), "{name:?}");

@@ -18,6 +18,7 @@ use super::plan::{is_reserved, ordinary_user, plan};
 
 /// Shorter than the API's own limit, so that the caller hears where to look.
 const TIMEOUT: Duration = Duration::from_secs(18);
+const LOCALE_TIMEOUT: Duration = Duration::from_secs(4);
 /// MySQL's limit.
 const MAX_PASSWORD_BYTES: usize = 256;
 const LOOK: &str = "see `trine user list` and `trine database list` for what was done";
@@ -86,6 +87,9 @@ pub(crate) async fn change_here(
     let (engine, lock) = (accounts(node)?, node.account_lock.clone().lock_owned().await);
     let present = list_here(node).await?;
     let steps = plan(&request.change, &present, node.config().engine.kind).map_err(ApiError::wrong_use)?;
+    if let CreateDatabase { locale: Some(locale), .. } = &request.change {
+        check_locale(node, locale).await?;
+    }
     let password = choose_password(&steps, request.password).map_err(ApiError::wrong_use)?;
     let mut outcome = ApplicationOutcome { steps: describe(&steps, &present), ..Default::default() };
     if request.dry_run {
@@ -108,7 +112,7 @@ pub(crate) async fn change_here(
     let (user, database) = match &request.change {
         CreateUser { name, database, .. } => (name, database.as_ref()),
         SetPassword { name } => (name, present.user(name).and_then(|user| user.databases.first())),
-        CreateDatabase { name, owner } => (owner.as_ref().unwrap_or(name), Some(name)),
+        CreateDatabase { name, owner, .. } => (owner.as_ref().unwrap_or(name), Some(name)),
         DropUser { .. } | DropDatabase { .. } => return Ok(outcome),
     };
     outcome.uris = Some(uris(node, user, password.as_deref().unwrap_or_default(), database.unwrap_or(user)));
@@ -122,6 +126,24 @@ pub(crate) async fn change_here(
         _ => None,
     };
     Ok(ApplicationOutcome { password, ..outcome })
+}
+
+/// A node that lacks the locale of a database could not open it, not even after a failover.
+async fn check_locale(node: &Context, locale: &str) -> Result<(), ApiError> {
+    for name in node.state().members.keys() {
+        let answer: Result<Result<(), String>, _> =
+            node.peers.call(name, "applications/locale", &locale, LOCALE_TIMEOUT).await;
+        answer.unwrap_or_else(|error| Err(error.to_string())).map_err(|why| {
+            ApiError::failed(format!(
+                "each node must have the locale {locale}, and nothing was changed. {name}: {why}"
+            ))
+        })?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn check_locale_here(node: &Context, locale: String) -> Result<(), String> {
+    accounts(node).map_err(|error| error.message)?.check_locale(&locale).await.map_err(|error| error.chain())
 }
 
 pub(crate) async fn grant_here(

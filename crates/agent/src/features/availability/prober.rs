@@ -15,11 +15,11 @@ use trine_availability::{ProbeOutcome, ProbeRecord};
 use trine_config::{ClientTls, MemberConfig, TlsScheme};
 use trine_endpoint::{Destination, Permit};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
-use trine_platform::{BoxStream, Network, RateLimitedLog, Resolver, error_chain};
-use trine_protocol::{ClusterState, NodeName};
+use trine_platform::{BoxStream, Network, Resolver, error_chain};
+use trine_protocol::{AlarmKind, ClusterState, NodeName, Problem};
 
 use super::Context;
-use super::state::ProbeFailures;
+use super::report::note_probe;
 
 /// When a probe begins, in milliseconds after the beginning of a second. A write that takes longer than the
 /// rest of the second counts as a second without a write.
@@ -31,9 +31,6 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long an endpoint may take to answer before the probe also tries the next one, as clients with several
 /// addresses do.
 const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
-
-/// The minimum time between two log messages about a refused role.
-const LOG_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// The header for an endpoint that takes this node for a proxy: the connection is the proxy's own.
 const PROXY_HEADER: &[u8] = b"PROXY UNKNOWN\r\n";
@@ -49,15 +46,13 @@ pub(super) struct Prober {
     is_served: bool,
     /// Whether a person had asked for another primary before the latest probe began to wait.
     is_planned: bool,
-    refusals: RateLimitedLog,
 }
 
 impl Prober {
     pub(super) fn new(node: Arc<Context>, network: Arc<dyn Network>, probe: Arc<dyn WriterProbe>) -> Self {
-        let (resolver, refusals) = (Resolver::new(network), RateLimitedLog::new(LOG_INTERVAL));
         // Only a probe ends the failures that a prober on a hung thread has left.
-        let is_served = node.probes.failures.borrow().is_none();
-        Self { node, resolver, probe, first: 0, is_served, is_planned: false, refusals }
+        let is_served = node.probes.unserved_since_ms.lock().is_none();
+        Self { node, resolver: Resolver::new(network), probe, first: 0, is_served, is_planned: false }
     }
 
     /// Probes once a second, unless this node can leave it to the standbys.
@@ -68,12 +63,15 @@ impl Prober {
             sleep(time_to_probe(self.node.clock.wall())).await;
             if !self.node.admits_writers() {
                 // Nobody expects writes here.
-                self.node.probes.failures.send_replace(None);
+                (*self.node.probes.failures.lock(), *self.node.probes.unserved_since_ms.lock()) =
+                    (None, None);
                 (has_served, self.is_served) = (false, true);
                 continue;
             }
             has_served |= self.node.state().is_open();
-            if has_served && (!self.is_served || !can_leave_to_standbys(&self.node)) {
+            // Only a probe ends a problem.
+            let has_failed = !self.is_served || self.node.probes.failures.lock().is_some();
+            if has_served && (has_failed || !can_leave_to_standbys(&self.node)) {
                 let probe = self.probe().await;
                 self.node.probes.record(&probe);
             }
@@ -107,33 +105,35 @@ impl Prober {
         let mut outcome = match &answer {
             Some((_, ProbeAnswer::Written | ProbeAnswer::Answered)) => ProbeOutcome::Served,
             Some((_, ProbeAnswer::Accepted)) if self.has_route() => ProbeOutcome::Served,
-            Some((_, ProbeAnswer::Refused(why))) => {
-                if self.refusals.allow().is_some() {
-                    tracing::warn!(
-                        why,
-                        "the database refuses the probes of the availability, which then says nothing about \
-                         writes: `trine doctor` says what to do"
-                    );
-                }
-                ProbeOutcome::Refused
-            }
-            Some((_, ProbeAnswer::WritesWait)) => ProbeOutcome::NotWritten,
+            Some((_, ProbeAnswer::Refused(_))) => ProbeOutcome::Refused,
+            Some((_, ProbeAnswer::WritesWait | ProbeAnswer::ReadOnly(_))) => ProbeOutcome::NotWritten,
             _ if connected.load(Ordering::Relaxed) => ProbeOutcome::NotWritten,
             _ => ProbeOutcome::Failed,
         };
         self.is_served = matches!(outcome, ProbeOutcome::Served | ProbeOutcome::Refused);
+        let has_met_change = !before.is_open() || self.node.state().epoch != before.epoch;
         let error = first_error.into_inner().unwrap_or_else(|| "no write was acknowledged".to_owned());
-        self.node.probes.failures.send_modify(|failures| {
-            let since = failures.as_ref().map_or(began, |earlier| earlier.since);
-            *failures = (!self.is_served).then_some(ProbeFailures { since, error });
-        });
+        let problem = match &answer {
+            // Other problems say why there is no open primary.
+            _ if outcome == ProbeOutcome::Served || has_met_change => None,
+            Some((_, ProbeAnswer::Refused(why))) => Some((
+                AlarmKind::ProbeRefused,
+                format!("the database turns the probes away, which log in as app: {why}"),
+            )),
+            Some((_, ProbeAnswer::ReadOnly(why))) => {
+                Some((AlarmKind::ReadOnly, format!("the primary refuses writes: {why}")))
+            }
+            _ => Some((AlarmKind::WriterEndpoint, format!("a new client can't commit: {error}"))),
+        };
+        note_probe(&self.node, before.epoch, lasted, problem.map(|(kind, text)| Problem::new(kind, text)));
+        let unserved = self.node.probes.unserved_since_ms.lock().unwrap_or(began_ms);
+        *self.node.probes.unserved_since_ms.lock() = (!self.is_served).then_some(unserved);
         // This node's own endpoint is the last resort: the next probe begins with another one again.
         let own = self.node.config().members.len().saturating_sub(1);
         self.first = answer.map(|(place, _)| place).filter(|place| *place < own).unwrap_or(0);
         let ended_ms = began_ms.saturating_add(u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX));
         // A probe that meets a change of the primary counts at least one second. Otherwise, every second
         // failover would end in time for the probe, and would not show.
-        let has_met_change = !before.is_open() || self.node.state().epoch != before.epoch;
         if outcome == ProbeOutcome::Served && has_met_change && ended_ms / 1000 == began_ms / 1000 {
             outcome = ProbeOutcome::NotWritten;
         }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use trine_api::AvailabilityReport;
 use trine_availability::{MinuteRecord, Month, ProbeRecord, Recorder};
 use trine_platform::{Disk, DiskError};
-use trine_protocol::Moment;
+use trine_protocol::{Epoch, Moment, Problem};
 
 use super::minute_log::MinuteLog;
 
@@ -18,8 +19,9 @@ use super::minute_log::MinuteLog;
 pub(crate) struct Availability {
     saved: Arc<MinuteLog>,
     recorder: Mutex<Recorder>,
-    /// The failures of this node's probes, if the latest probe has failed.
-    pub(crate) failures: watch::Sender<Option<ProbeFailures>>,
+    pub(crate) failures: Mutex<Option<ProbeFailures>>,
+    /// When the first probe began after which none was served, in milliseconds since the Unix epoch.
+    pub(crate) unserved_since_ms: Mutex<Option<u64>>,
     /// The report on the present month, from the minutes of all nodes. `None`: the availability is not
     /// measured, or not counted yet.
     pub(crate) report: watch::Sender<Option<Arc<AvailabilityReport>>>,
@@ -28,13 +30,17 @@ pub(crate) struct Availability {
     pub(crate) earlier: tokio::sync::Mutex<Option<(Moment, AvailabilityReport)>>,
 }
 
-/// Probes that have failed one after the other.
+/// The recent failures of a primary that is open.
 #[derive(Debug)]
 pub(crate) struct ProbeFailures {
-    /// When the first of them began.
-    pub(crate) since: Moment,
-    /// Why the latest one has failed.
-    pub(crate) error: String,
+    /// The epoch of this primary.
+    pub(crate) epoch: Epoch,
+    /// How long the probes have failed, without the lucky ones in between.
+    pub(crate) lasted: Duration,
+    /// When the latest failure ended.
+    pub(crate) last: Moment,
+    /// What is wrong. `None`: the latest probe has succeeded.
+    pub(crate) problem: Option<Problem>,
 }
 
 impl Availability {
@@ -42,7 +48,8 @@ impl Availability {
         Self {
             saved: Arc::new(MinuteLog::new(disk)),
             recorder: Mutex::default(),
-            failures: watch::Sender::default(),
+            failures: Mutex::default(),
+            unserved_since_ms: Mutex::default(),
             report: watch::Sender::default(),
             earlier: tokio::sync::Mutex::default(),
         }

@@ -287,11 +287,18 @@ async fn probes_that_keep_failing_are_a_problem() {
         || own_report(&p.t.node).problems.iter().any(|problem| problem.kind == AlarmKind::WriterEndpoint);
     let all = [1, 2, 3].map(|last: u8| IpAddr::from([10, 0, 0, last]));
     p.network.lost.lock().extend(all);
-    sleep(Duration::from_secs(10)).await;
+    sleep(Duration::from_secs(3)).await;
     assert!(!is_problem());
     wait_until(is_problem).await;
-    p.network.lost.lock().clear();
-    wait_until(|| !is_problem()).await;
+    // A lucky probe is not the end, but ten are.
+    for (lucky_s, is_remembered) in [(2, true), (12, false)] {
+        p.network.lost.lock().clear();
+        sleep(Duration::from_secs(lucky_s)).await;
+        assert!(!is_problem());
+        p.network.lost.lock().extend(all);
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(is_problem(), is_remembered);
+    }
 }
 
 /// The servers of the fake network have no certificate.

@@ -26,6 +26,7 @@ pub(crate) fn successor_finding(me: &NodeName, state: &ClusterState) -> Option<F
         what: "no standby may lead".to_owned(),
         places: Vec::new(),
         more: 0,
+        is_urgent: false,
         why: "All have priority 0. If the primary is lost, writes stop until it is back.".to_owned(),
         remedy: "run `trine set members.NODE.priority=50`.".to_owned(),
     })

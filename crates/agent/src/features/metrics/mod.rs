@@ -20,11 +20,10 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use trine_engine_core::{Diagnostics, Measurements};
+use tokio::time::timeout;
+use trine_engine_core::Diagnostics;
 use trine_metrics::HostReader;
-use trine_platform::{Blocking, RelayThreads};
+use trine_platform::Blocking;
 use trine_protocol::Moment;
 
 pub(crate) use context::Context;
@@ -38,31 +37,8 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(15);
 /// How long a measurement of the database may take.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The pause before the updates begin again after an internal error.
-const RESTART_DELAY: Duration = Duration::from_secs(1);
-
-/// Updates the metrics on one of `threads`. `host` reads the figures of the machine. After an internal error,
-/// the updates begin again.
-pub(crate) async fn run_metrics(
-    node: Arc<Context>,
-    engine: Arc<dyn Diagnostics>,
-    threads: RelayThreads,
-    host: Option<HostReader>,
-    status: StatusSource,
-) {
-    loop {
-        if let Err(error) =
-            threads.run(update_all(node.clone(), engine.clone(), host.clone(), status.clone())).await
-        {
-            tracing::warn!(%error, "the metrics are not updated because of an internal error: trying again");
-        }
-        sleep(RESTART_DELAY).await;
-    }
-}
-
-/// The latest figures of the database, and when the figures were read.
+/// When the figures were last read.
 struct Collected {
-    database: watch::Sender<Option<Measurements>>,
     database_at: ReadTime,
     machine_at: ReadTime,
 }
@@ -84,17 +60,14 @@ impl ReadTime {
     }
 }
 
-async fn update_all(
+/// Updates the metrics again and again. `host` reads the figures of the machine.
+pub(crate) async fn run_metrics(
     node: Arc<Context>,
     engine: Arc<dyn Diagnostics>,
     host: Option<HostReader>,
     status: StatusSource,
 ) {
-    let collected = Collected {
-        database: watch::Sender::default(),
-        database_at: ReadTime::now(&node),
-        machine_at: ReadTime::now(&node),
-    };
+    let collected = Collected { database_at: ReadTime::now(&node), machine_at: ReadTime::now(&node) };
     tokio::join!(
         update(&node, &collected, status),
         changes::count_changes(&node),
@@ -106,7 +79,7 @@ async fn update_all(
 
 async fn update(node: &Arc<Context>, collected: &Collected, status: StatusSource) {
     loop {
-        let measured = collected.database.borrow().clone().unwrap_or_default();
+        let measured = node.measured.lock().clone().map(|(_, measured)| measured).unwrap_or_default();
         cluster::update(node, &status(), &measured);
         endpoints::update(node);
         speed::update(node);
@@ -126,10 +99,10 @@ async fn measure_database(node: &Arc<Context>, engine: &dyn Diagnostics, collect
         let at_ms = node.clock.wall_ms();
         if let Ok(Some(measured)) = timeout(MEASURE_TIMEOUT, engine.measure()).await {
             database::update_counters(node, &measured, at_ms);
-            collected.database.send_replace(Some(measured));
+            *node.measured.lock() = Some((node.clock.now(), measured));
             collected.database_at.update(node);
         }
-        sleep(MEASURE_INTERVAL).await;
+        let _ = timeout(MEASURE_INTERVAL, node.measure_now.notified()).await;
     }
 }
 

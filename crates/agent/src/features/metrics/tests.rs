@@ -1,5 +1,6 @@
 use std::sync::atomic::AtomicBool;
 
+use trine_engine_core::Measurements;
 use trine_metrics::ExpositionFormat;
 use trine_protocol::{Change, ClusterState, EpochState, Evidence, TroubleSeverity};
 
@@ -104,13 +105,9 @@ async fn the_updates_begin_again_after_a_panic() {
         assert!(HAS_FAILED.swap(true, Relaxed), "the first update of this test fails");
         source()
     });
-    tokio::spawn(run_metrics(
-        t.node.monitoring.clone(),
-        t.engine.clone(),
-        RelayThreads::inline(),
-        None,
-        status,
-    ));
+    let (monitoring, engine) = (t.node.monitoring.clone(), t.engine.clone());
+    let metrics = move || run_metrics(monitoring.clone(), engine.clone(), None, status.clone());
+    tokio::spawn(crate::shared::keep_running(trine_platform::RelayThreads::inline(), metrics));
     let text = || t.node.metrics.encode(ExpositionFormat::Prometheus);
     wait_until(|| text().contains("\ntrine_writable{cluster=\"test\",node=\"n1\"} 0.0\n")).await;
     t.consensus.begin_epoch(5);

@@ -177,7 +177,7 @@ async fn call_heartbeat_url(node: &Context, status: &StatusSource, url: Option<H
 }
 
 async fn wait_writable(status: &StatusSource, is_writable: bool) {
-    while status().writable != is_writable {
+    while status().has_open_primary() != is_writable {
         sleep(CHECK_INTERVAL).await;
     }
 }

@@ -64,6 +64,7 @@ pub(crate) fn overdue_finding(node: &Context) -> Option<Finding> {
         what: "notifications have waited for more than 5 min".to_owned(),
         places: overdue,
         more: 0,
+        is_urgent: false,
         why: "These targets hear of no alarm.".to_owned(),
         remedy:
             "`trine notify test` shows why. Correct [[notify]] in trine.toml or [notify] in secrets.toml \

@@ -20,10 +20,11 @@ const EXPIRY: Duration = Duration::from_secs(15);
 pub(super) async fn keep_route(node: &Arc<Context>) {
     let mut probes = FuturesUnordered::new();
     // The replicas that are being probed, and those that were probed since the last tick.
-    let (mut probing, mut probed) = (BTreeSet::new(), BTreeSet::new());
+    let (mut probing, mut probed, mut lost) = (BTreeSet::new(), BTreeSet::new(), BTreeSet::new());
     loop {
-        expire(node);
-        let has_replicas = publish(node);
+        expire(node, &mut lost);
+        report_lost(node, &mut lost);
+        let has_replicas = publish(node) || !lost.is_empty();
         for (name, link) in without_contact(node) {
             if !probed.contains(&name) && probing.insert(name.clone()) {
                 probes.push(async move {
@@ -43,7 +44,7 @@ pub(super) async fn keep_route(node: &Arc<Context>) {
     }
 }
 
-fn expire(node: &Arc<Context>) {
+fn expire(node: &Arc<Context>, lost: &mut BTreeSet<NodeName>) {
     let now = node.clock.now();
     node.registry.registered.lock().retain(|name, registration| {
         if now.since(registration.heard_at) < EXPIRY {
@@ -51,12 +52,27 @@ fn expire(node: &Arc<Context>) {
         }
         tracing::warn!(replica = %name, "a read replica has stopped reporting, and is forgotten");
         let was_expected = registration.report.state == ReplicaState::Draining || registration.is_obsolete;
+        // The autoscaling replaces its own replicas.
+        lost.extend((!was_expected && !trine_autoscaling::is_managed(name)).then(|| name.clone()));
         if node.consensus.is_leader() && !was_expected {
             let text = format!("the read replica {name} at {} is lost", registration.report.address);
             node.spawn_record_event(EventKind::Failure, text, Evidence::new());
         }
         false
     });
+}
+
+/// A replica stays lost until it reports again, or a person acknowledges that it is gone.
+fn report_lost(node: &Context, lost: &mut BTreeSet<NodeName>) {
+    let state = node.state();
+    let trouble = state.troubles.get(AlarmKind::ReplicaLost.facts().id);
+    let is_known = trouble.is_some_and(|trouble| trouble.acknowledged_by.is_some());
+    lost.retain(|name| !is_known && !node.registry.registered.lock().contains_key(name));
+    let names = lost.iter().map(ToString::to_string).reduce(|one, other| format!("{one}, {other}"));
+    node.problems.set(
+        AlarmKind::ReplicaLost,
+        names.map(|names| format!("read replica {names}: it no longer reports")),
+    );
 }
 
 /// Sets the route and this node's problem. Returns whether there are replicas.

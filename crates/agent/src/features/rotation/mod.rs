@@ -22,7 +22,7 @@ pub(crate) use secret_requests::{adopt_passwords, rotate_secret};
 pub(crate) use secret_sets::offer;
 pub(crate) use state::RotationState;
 pub(crate) use tls_files::{install, view};
-pub(crate) use token_requests::{await_revision, change_token, log_out};
+pub(crate) use token_requests::{await_revision, change_token, log_out, token_finding};
 
 /// Replaces a file atomically and durably.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), String> {

@@ -144,6 +144,25 @@ pub(crate) async fn await_revision(consensus: &dyn Consensus, revision: u64) -> 
     timeout(APPLY_TIMEOUT, applied).await.is_ok_and(|state| state.is_ok())
 }
 
+/// The tokens that expire within a week. One that was made for less than two weeks is meant to.
+pub(crate) fn token_finding(node: &Core) -> Option<trine_engine_core::Finding> {
+    const WEEK_MS: u64 = 7 * 86_400_000;
+    let (state, now_ms) = (node.state(), node.clock.wall_ms());
+    let tokens =
+        trine_api::TokenRecord::all_of(&state.specification.records).into_iter().map(|token| token.view);
+    let expiring = tokens.filter_map(|token| {
+        let end_ms = token.expires_ms.filter(|end| end.saturating_sub(token.created_ms) >= 2 * WEEK_MS)?;
+        let left_ms = end_ms.checked_sub(now_ms).filter(|left| *left < WEEK_MS)?;
+        Some(format!("{} (in {} h)", token.name, left_ms / 3_600_000))
+    });
+    trine_engine_core::Finding::urgent(
+        "an API token expires",
+        expiring.filter(|_| state.primary() == Some(node.me())).collect(),
+        "The person or program that uses it is then refused.",
+        "create a new one with `trine token create`, and revoke this one.",
+    )
+}
+
 #[cfg(test)]
 mod tests {
     use trine_api::TokenRole;

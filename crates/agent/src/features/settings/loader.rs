@@ -53,6 +53,8 @@ struct Loader {
     disk: Arc<dyn Disk>,
     /// The configuration with which the agent has started.
     started_with: Arc<Config>,
+    /// What was on the disk then.
+    stored_at_start: NodeSpecification,
     /// What is on the disk, and in the node's configuration.
     stored: NodeSpecification,
     /// The last turn in which the database has restarted.
@@ -72,6 +74,7 @@ pub(crate) async fn run_loader(node: Arc<Context>, disk: Arc<dyn Disk>, stored: 
         node: node.clone(),
         disk,
         started_with,
+        stored_at_start: stored.clone(),
         stored,
         used_turn: 0,
         trial,
@@ -122,8 +125,9 @@ impl Loader {
         };
         match self.start_failure(state).map_or(loaded, Err) {
             Ok(None) => {
-                report.restart =
-                    self.node.rotation.known.pending(state).or(self.hidden_parameter(state).await)
+                let ordered = super::restart::ordered(&self.node, state, &self.stored_at_start);
+                let pending = ordered.or(self.node.rotation.known.pending(state));
+                report.restart = pending.or(self.hidden_parameter(state).await);
             }
             Ok(restart) => report.restart = restart,
             // The reason goes into the status and the events, which viewers read.

@@ -8,6 +8,7 @@ mod loader;
 mod nodes;
 mod plan;
 mod requests;
+mod restart;
 mod sizing;
 #[cfg(test)]
 mod tests;
@@ -21,5 +22,6 @@ pub(crate) use file_trial::{fall_back_to_file, judge_file};
 pub(crate) use loader::{run_loader, with_stored_specification};
 pub(crate) use nodes::own_settings;
 pub(crate) use requests::{change, judge_values, show};
+pub(crate) use restart::{cancel_restart, order_restart};
 pub(crate) use sizing::{on_this_machine, run_sizing, sizing_finding};
 pub(crate) use trial::fall_back;

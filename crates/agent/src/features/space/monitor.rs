@@ -45,6 +45,9 @@ pub(crate) async fn run_disk_space_monitor(node: Arc<Core>, disk: Arc<dyn Disk>)
             (shortage(&config, &*there, before), full_temp(&config))
         };
         let (shortage, temp) = disk.blocking().run(check).await;
+        let consumers = Some(node.disks.consumers.lock().clone()).filter(|text| !text.is_empty());
+        let shortage =
+            shortage.map(|text| consumers.iter().fold(text, |text, more| format!("{text}. {more}")));
         node.problems.set(ProblemSource::TempDisk, temp);
         let short = shortage.is_some();
         if short && !before && node.serving.epoch().is_some() {
@@ -55,7 +58,7 @@ pub(crate) async fn run_disk_space_monitor(node: Arc<Core>, disk: Arc<dyn Disk>)
             node.report_now.notify_one();
         }
         if let Some(shortage) = shortage.filter(|_| !before) {
-            let text = format!("{}: {shortage}; another node leads if it has more space", node.me());
+            let text = format!("{}: {shortage}. Another node leads if it has more space", node.me());
             tracing::error!(shortage, "the disk has little free space");
             node.spawn_record_event(EventKind::Failure, text, Evidence::new());
         }

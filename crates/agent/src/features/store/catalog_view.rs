@@ -22,8 +22,10 @@ impl CatalogView<'_> {
             |RecoveryWindow { from, to }| RecoveryWindowView { from: self.point(from), to: self.point(to) };
         BackupList {
             cluster: descriptor.cluster.clone(),
+            engine: descriptor.engine.clone(),
             series: descriptor.series.clone(),
             restorable: catalog.windows().into_iter().map(window).collect(),
+            ends_with_gap: catalog.ends_with_gap(),
             dead_tails: catalog.dead_tails().into_iter().map(|end| self.point(end)).collect(),
             backups: catalog.backups.iter().map(|backup| self.backup(backup)).collect(),
             holds: catalog.holds().map(Self::hold).collect(),
@@ -49,6 +51,7 @@ impl CatalogView<'_> {
             size_bytes: backup.size,
             stored_bytes: backup.stored_bytes,
             has_log: self.0.is_restorable(backup),
+            is_broken: self.0.is_broken(backup),
             verified: verified.map(|v| TestRestoreView { time_ms: v.time_ms, version: v.version.clone() }),
             damage: backup.flaw(),
         }
@@ -100,7 +103,9 @@ impl CatalogView<'_> {
         }
     }
 
-    pub(super) fn point(self, RestorePoint { position, time_ms }: RestorePoint) -> RestorePointView {
+    /// A state of the database.
+    #[must_use]
+    pub fn point(self, RestorePoint { position, time_ms }: RestorePoint) -> RestorePointView {
         RestorePointView { time_ms, position: self.unit().format(position), epoch: position.epoch }
     }
 

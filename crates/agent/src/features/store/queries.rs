@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use trine_api::{ApiError, BackupCatalog, BackupList, RestorePreview, RestoreQuery};
 use trine_config::StoreConfig;
 use trine_platform::error_chain;
-use trine_store::{Catalog, RestorePoint, RestoreTarget, StoreError};
+use trine_store::{Catalog, RestorePoint, RestoreTarget, Store, StoreError};
 
 use super::catalog_view::CatalogView;
 use crate::shared::{Core, StoreContent, StoreTask};
@@ -63,14 +63,19 @@ pub(super) fn store_config(node: &Core) -> Result<StoreConfig, ApiError> {
     node.config().store.clone().ok_or_else(missing)
 }
 
-async fn content(node: &Core, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
-    let config = &store_config(node)?;
+/// The store, or why it can't be used now.
+pub(super) fn open_store(node: &Core) -> Result<Store, ApiError> {
+    store_config(node)?;
     // An earlier reading says nothing about a store that is away now.
     if let Some(problem) = node.problems.get(StoreTask::Connection) {
         return Err(ApiError::failed(problem));
     }
     let store = node.store.open.borrow().as_ref().map(|open| open.store.clone());
-    let store = store.ok_or_else(|| ApiError::unknown("the store is not open yet"))?;
+    store.ok_or_else(|| ApiError::unknown("the store is not open yet"))
+}
+
+async fn content(node: &Core, since_ms: u64) -> Result<Arc<StoreContent>, ApiError> {
+    let (config, store) = (&store_config(node)?, open_store(node)?);
     let (cluster, series) = (store.descriptor().cluster.clone(), store.descriptor().series.clone());
     let mut shown = BackupCatalog {
         read_ms: node.clock.wall_ms(),

@@ -43,6 +43,7 @@ pub(crate) fn store_finding(node: &Core) -> Option<Finding> {
         what: "the backups are at risk".to_owned(),
         places,
         more: 0,
+        is_urgent: false,
         why: why.to_owned(),
         remedy: "repair the store. `trine backup list` shows what can be restored.".to_owned(),
     })

@@ -25,6 +25,7 @@ fn differing_copies(seen: &trine_api::VerificationStatus) -> Option<Finding> {
         what: "the copies of the data differ".to_owned(),
         places: seen.problems.iter().map(|(node, problem)| format!("{node}: {problem}")).collect(),
         more: 0,
+        is_urgent: false,
         why: "Somebody has written without the binlog (sql_log_bin = 0, as in many dumps), or a copy is \
               damaged. Data that only the primary has is lost at the next failover."
             .to_owned(),

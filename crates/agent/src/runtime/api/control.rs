@@ -8,11 +8,12 @@ use trine_api::{
     Accepted, Activity, ApiError, ApplicationOutcome, ApplicationRequest, AvailabilityReport, BackupCatalog,
     BackupRequest, BackupStatus, CertificateRotation, ChangedToken, ClusterCertificates, Control,
     DatabaseSettingsView, DrillStatus, EndSessionRequest, EventView, Findings, FinishedDrill, GrantRequest,
-    Logout, MembersAnswer, MembersRequest, MetricsHistory, MetricsText, Month, MoveTotals, NotificationTest,
-    Preview, RebuildRequest, ReplicaInstructions, ReplicaReport, Request, RestorePreview, RestoreQuery,
-    RestraintRequest, RolloutStatus, Rotated, SecretRotation, SessionMoves, SettingsPlan, SettingsRequest,
-    SiteAction, SiteAnswer, SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest,
-    TokenRecord, TokenRequest, UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
+    HoldRequest, HoldView, LogLines, LogQuery, Logout, MembersAnswer, MembersRequest, MetricsHistory,
+    MetricsText, Month, MoveTotals, NotificationTest, Preview, RebuildRequest, ReplicaInstructions,
+    ReplicaReport, Request, RestartRequest, RestorePreview, RestoreQuery, RestraintRequest, RolloutStatus,
+    Rotated, SecretRotation, SessionMoves, SettingsPlan, SettingsRequest, SiteAction, SiteAnswer,
+    SiteRequest, SpecificationView, Status, SwitchoverPlan, SwitchoverRequest, TokenRecord, TokenRequest,
+    UpgradePlan, UpgradeRequest, UpgradeStatus, Uris,
 };
 use trine_config::{EngineKind, MemberConfig};
 use trine_drill::ActingControl;
@@ -28,7 +29,7 @@ use super::status::{event_view, status, status_source};
 use super::{data_loss, doctor, drill, preview, requests};
 use crate::features::events::events_after;
 use crate::features::{
-    alarms, applications, availability, drills, endpoints, members, notifications, replicas, rotation,
+    alarms, applications, availability, drills, endpoints, logs, members, notifications, replicas, rotation,
     settings, site, store, upgrade, verify,
 };
 use crate::runtime::node::Node;
@@ -66,6 +67,30 @@ impl Control for NodeControl {
 
     async fn rollout(&self, revision: u64) -> Result<RolloutStatus, ApiError> {
         crate::shared::rollout_progress(&self.0, revision).await
+    }
+
+    async fn restart(&self, request: RestartRequest, actor: Actor) -> Result<RolloutStatus, ApiError> {
+        let state = joined_state(&self.0)?;
+        if state.has_successor() && request.node.as_ref().is_none_or(|node| state.primary() == Some(node)) {
+            requests::prepare_switchover(&self.0, &state, None).await?;
+        }
+        settings::order_restart(&self.0, request.node, actor).await
+    }
+
+    async fn logs(&self, query: LogQuery) -> Result<LogLines, ApiError> {
+        logs::read_log(&self.0, query).await
+    }
+
+    async fn add_hold(&self, request: HoldRequest) -> Result<HoldView, ApiError> {
+        store::add_hold(&self.0, request).await
+    }
+
+    async fn remove_hold(&self, name: String) -> Result<(), ApiError> {
+        store::remove_hold(&self.0, &name).await
+    }
+
+    async fn delete_backup(&self, name: String) -> Result<(), ApiError> {
+        store::delete_backup(&self.0, &name).await
     }
 
     async fn new_events(&self, after: u64) {

@@ -82,7 +82,7 @@ pub(super) async fn accept_for(
     let mut present = reachable_positions(node).await;
     // For a moment, a primary that has just failed still counts as writable.
     let answers = state.primary().is_some_and(|primary| present.contains_key(primary));
-    let is_writable = status(node).writable || node.serving.waits_for_store();
+    let is_writable = status(node).has_open_primary() || node.serving.waits_for_store();
     if answers && !matches!(state.epoch_state, EpochState::Electing { .. }) && is_writable {
         return Err(ApiError::not_safe(
             "the cluster has a primary that takes writes: there is no need to accept data loss",

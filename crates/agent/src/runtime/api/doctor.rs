@@ -1,5 +1,5 @@
 //! `trine doctor`: every node checks its database and its disk for problems, and the node that is asked
-//! combines the findings. Nothing in the cluster depends on them.
+//! combines the findings. No decision depends on them.
 
 use std::net::{IpAddr, UdpSocket};
 use std::path::{Path, PathBuf};
@@ -15,7 +15,9 @@ use trine_protocol::NodeName;
 
 use crate::features::space::{KeptEntry, kept_entries};
 use crate::features::store::{claim_finding, clone_finding, expiry_finding, store_finding};
-use crate::features::{applications, members, notifications, replacement, settings, site, slowness, verify};
+use crate::features::{
+    applications, capacity, members, notifications, replacement, settings, site, slowness, verify,
+};
 use crate::runtime::node::Node;
 use crate::runtime::report::problem_findings;
 
@@ -58,18 +60,29 @@ pub(crate) struct NodeFindings {
     #[serde(default)]
     versions: Versions,
     found: Vec<Finding>,
+    /// The findings about critical alarms. 0.3.0 could not read such a severity.
+    #[serde(default)]
+    critical: Vec<Finding>,
     /// The reason why the node's database could not be examined.
     problem: Option<String>,
 }
 
 /// Examines this node.
 pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
-    let (of_files, examined, disk, versions, of_sites) = tokio::join!(
+    // A person who has mended a sequence should not have to wait for the routine.
+    let sequences = async {
+        if node.problems.get(trine_protocol::AlarmKind::Sequence).is_some() {
+            capacity::read_sequences(&node.capacity).await;
+        }
+    };
+    let (_, of_files, examined, disk, versions, of_sites, update) = tokio::join!(
+        timeout(EXAMINE_TIMEOUT, sequences),
         crate::features::settings::files::config_findings(&node.settings),
         timeout(EXAMINE_TIMEOUT, node.failover.diagnostics.diagnose()),
         timeout(DISK_TIMEOUT, disk_space(node)),
         timeout(EXAMINE_TIMEOUT, node.engine.versions()),
-        timeout(EXAMINE_TIMEOUT, site::differing_settings(node))
+        timeout(EXAMINE_TIMEOUT, site::differing_settings(node)),
+        timeout(EXAMINE_TIMEOUT, capacity::update_finding(&node.capacity))
     );
     let (mut found, problem) = match examined {
         Ok(Ok(found)) => (found, None),
@@ -85,13 +98,14 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
     let kept = trine_platform::Blocking::Threads.run(move || kept_entries(&folder));
     found.extend(timeout(DISK_TIMEOUT, kept).await.ok().and_then(Result::ok).and_then(rewound_data));
     found.extend(shared_certificate(node));
+    found.extend(crate::features::rotation::token_finding(node));
     found.extend(notifications::overdue_finding(&node.notifications));
     let (address, identity) = (&node.config().me.address, node.peers.identity().current());
     found.extend(missing_addresses(node.me(), &node.config().certified_addresses(), identity.addresses()));
     if let Ok(ip) = node.peers.ip_address(node.me()).await {
         found.extend(foreign_address(address, ip));
     }
-    found.extend(verify::finding(&node.verify));
+    found.extend(update.ok().flatten());
     found.extend(crate::failover::controller::vote_finding(&node.failover));
     found.extend(of_files);
     found.extend(of_sites.unwrap_or_default());
@@ -120,8 +134,20 @@ pub(crate) async fn own_findings(node: &Node) -> NodeFindings {
         "The replacement would stop when a disk has failed.",
         "mount an empty disk there, or correct replace.spares.",
     ));
-    found.extend(problem_findings(node, &found));
-    NodeFindings { version: VERSION.to_owned(), versions: versions.unwrap_or_default(), found, problem }
+    // A database that does not answer has not shown that its findings are gone.
+    if problem.is_none() {
+        super::routine::publish(node, &found);
+    }
+    let [mut critical, others] = problem_findings(node, &found);
+    critical.extend(verify::finding(&node.verify));
+    found.extend(others);
+    NodeFindings {
+        version: VERSION.to_owned(),
+        versions: versions.unwrap_or_default(),
+        found,
+        critical,
+        problem,
+    }
 }
 
 fn priority_finding() -> Option<Finding> {
@@ -156,6 +182,7 @@ pub(crate) async fn examine_cluster(node: &Arc<Node>) -> Result<Findings, ApiErr
     }
     found.findings.extend(zone_finding(&node.state()));
     found.findings.extend(missing_precautions(&node.config()));
+    found.verdict = super::status::status(node).verdict;
     Ok(found)
 }
 
@@ -214,12 +241,15 @@ fn merge_findings(
             Ok(own) => {
                 versions.push((name.clone(), own.version));
                 databases.extend(own.versions.database.map(|version| (name.clone(), version)));
+                for finding in own.critical {
+                    add_finding(&mut all, name.clone(), finding, true);
+                }
                 (own.found, own.problem)
             }
             Err(why) => (Vec::new(), Some(why)),
         };
         for finding in seen {
-            add_finding(&mut all, name.clone(), finding);
+            add_finding(&mut all, name.clone(), finding, false);
         }
         match problem {
             Some(why) => all.push(not_examined(&name, why, primary == Some(&name))),
@@ -242,12 +272,13 @@ fn merge_findings(
     all.extend(version_difference("trine", &versions, UPGRADE));
     all.extend(version_difference("the database", &databases, UPGRADE));
     all.sort_by_key(|f| f.severity);
-    Findings { findings: all, examined }
+    Findings { findings: all, examined, verdict: None }
 }
 
-fn add_finding(all: &mut Vec<ClusterFinding>, name: NodeName, seen: Finding) {
-    let Finding { severity, what, places, more, why, remedy } = seen;
+fn add_finding(all: &mut Vec<ClusterFinding>, name: NodeName, seen: Finding, is_critical: bool) {
+    let Finding { severity, what, places, more, why, remedy, .. } = seen;
     let severity = match severity {
+        _ if is_critical => FindingSeverity::Critical,
         trine_engine_core::Severity::Warning => FindingSeverity::Warning,
         trine_engine_core::Severity::Note => FindingSeverity::Note,
     };
@@ -314,6 +345,7 @@ fn rewound_data(kept: Vec<KeptEntry>) -> Option<Finding> {
         what: "a rewind or a rebuild has removed changes from a node".to_owned(),
         places: kept.iter().take(MAX_SHOWN).map(place).collect(),
         more: kept.len().saturating_sub(MAX_SHOWN) as u64,
+        is_urgent: false,
         why: "The primary does not have these changes. Above 1 GiB, the oldest of them are deleted."
             .to_owned(),
         remedy: "check the data, then delete it.".to_owned(),
@@ -343,6 +375,7 @@ pub(crate) fn missing_addresses(
         what: "the node's certificate does not contain all of its addresses and names".to_owned(),
         places: missing,
         more: 0,
+        is_urgent: false,
         why: "Clients that check the certificate refuse the node there.".to_owned(),
         remedy: format!(
             "run `trine cert --ca CA --node {me}{options} --out DIR` with the directory of the cluster's CA, \
@@ -464,12 +497,12 @@ mod tests {
     fn seen(severity: trine_engine_core::Severity, place: &str) -> Finding {
         let text = || "x".to_owned();
         let places = vec![place.into()];
-        Finding { severity, what: text(), places, more: 0, why: text(), remedy: text() }
+        Finding { severity, what: text(), places, more: 0, why: text(), remedy: text(), is_urgent: false }
     }
 
     fn own(version: &str, found: Vec<Finding>) -> Result<NodeFindings, String> {
         let versions = Versions { database: Some(format!("10.{version}")) };
-        Ok(NodeFindings { version: version.into(), versions, found, problem: None })
+        Ok(NodeFindings { version: version.into(), versions, found, critical: Vec::new(), problem: None })
     }
 
     #[test]

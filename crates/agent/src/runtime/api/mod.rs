@@ -10,6 +10,7 @@ mod outline;
 mod patroni;
 mod preview;
 mod requests;
+mod routine;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,7 @@ pub(crate) use control::NodeControl;
 pub(crate) use doctor::{check_disks, missing_addresses, own_findings};
 pub(crate) use drill::end_own_database;
 pub(crate) use requests::prepare_switchover;
+pub(crate) use routine::run_doctor;
 #[cfg(test)]
 pub(crate) use status::status;
 pub(crate) use status::status_source;

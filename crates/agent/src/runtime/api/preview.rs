@@ -100,7 +100,7 @@ async fn conditions(
                 Some(to) => warnings.extend(state.handicap(to)),
                 None => {
                     let is_ready = |n: &NodeStatus| n.role == NodeRole::Standby && n.sync && n.priority > 0;
-                    let has_none = seen.writable && !seen.nodes.iter().any(is_ready);
+                    let has_none = seen.has_open_primary() && !seen.nodes.iter().any(is_ready);
                     let none = has_none.then(|| "no standby is streaming and is allowed to lead".to_owned());
                     checks.extend(none.or(state.no_good_successor()).map(|why| check("", Err(why))));
                 }

@@ -65,14 +65,14 @@ pub(crate) async fn submit(
 async fn await_proof(node: &Node, to: Option<&NodeName>) -> Result<(), ApiError> {
     let (Some(to), deadline) = (to, Instant::now() + PROOF_TIMEOUT) else { return Ok(()) };
     let is_unproved = || awaits_proof(&node.state(), to, &node.cluster_view.borrow().node_reports());
-    while is_unproved() && super::status::status(node).writable {
+    while is_unproved() && super::status::status(node).has_open_primary() {
         if Instant::now() >= deadline {
             return Err(ApiError::not_yet(unproved_text(to)));
         }
         sleep(REPORT_DELAY / 10).await;
     }
     let proof = node.cluster_view.borrow().reports.get(to).map(|full| full.report.proof);
-    if proof == Some(Proof::Damaged) && super::status::status(node).writable {
+    if proof == Some(Proof::Damaged) && super::status::status(node).has_open_primary() {
         return Err(ApiError::failed(format!("the copy of {to} is damaged: wait until it is rebuilt")));
     }
     Ok(())
@@ -151,6 +151,9 @@ pub(super) async fn force_switchover(
 pub(crate) async fn cancel(node: &Node, actor: Option<Actor>) -> Result<Accepted, ApiError> {
     let state = read_state(node).await?;
     let pending = state.request_log.back().filter(|_| state.request.is_some());
+    if pending.is_none() && crate::features::settings::cancel_restart(node, &state, actor.clone()).await? {
+        return Ok(Accepted { message: "the restart is cancelled".to_owned(), ..accepted(None) });
+    }
     let pending =
         pending.ok_or_else(|| ApiError::failed("no rebuild, switchover or failover is under way"))?;
     let (number, outcome) = (pending.number, Err("an operator has cancelled it".to_owned()));

@@ -101,7 +101,8 @@ pub(crate) fn status(node: &Node) -> Status {
             .keys()
             .any(|member| closed_paths(&cluster_view, &node.config().ports, member).is_some());
     let at_risk = at_risk || !votes.is_empty() || !are_votes_settled(node);
-    let health = health(&state, &nodes, writable, at_risk);
+    let takes_clients = writable && !refuses_clients(&state, &cluster_view);
+    let health = health(&state, &nodes, takes_clients, at_risk);
     let mut status = Status {
         cluster: config.cluster.clone(),
         cluster_id: config.cluster_id.clone(),
@@ -109,6 +110,7 @@ pub(crate) fn status(node: &Node) -> Status {
         epoch: state.epoch.0,
         primary: state.primary().cloned(),
         health,
+        verdict: None,
         paused: state.paused.clone(),
         paused_until_ms: state.restraints.paused_until_ms,
         caution: state.restraints.caution.clone(),
@@ -130,7 +132,7 @@ pub(crate) fn status(node: &Node) -> Status {
         nodes,
         replicas,
         autoscaling: replicas::autoscaling_status(&node.replicas, &cluster_view),
-        writable,
+        writable: takes_clients,
         leader: node.consensus.leader().borrow().clone(),
         answered_by: Some(node.me().clone()),
         alarms: alarms::alarms(&state),
@@ -151,7 +153,17 @@ pub(crate) fn status(node: &Node) -> Status {
             operation.text = format!("{operation}: {step}");
         }
     }
+    let since_ms = cluster_view.reports.values().filter_map(|report| report.unserved_since_ms).min();
+    status.verdict = Some(alarms::verdict(&status, since_ms));
     status
+}
+
+/// Whether the probes of all nodes that report fail on the open primary. That leaves them to its standbys.
+fn refuses_clients(state: &ClusterState, view: &ClusterView) -> bool {
+    let is_prober = |name: &NodeName| view.reports.len() == 1 || state.primary() != Some(name);
+    view.reports.iter().filter(|(name, _)| is_prober(name)).all(|(_, report)| {
+        report.problems.iter().any(|p| matches!(p.kind, AlarmKind::WriterEndpoint | AlarmKind::ReadOnly))
+    })
 }
 
 /// Says which nodes can't reach `member`, if its agent reports all the same.
@@ -247,6 +259,7 @@ fn unreachable_node(node: &Node, member: &MemberConfig) -> NodeStatus {
         flow_delay_ms: None,
         speed: None,
         slow: None,
+        resources: None,
     }
 }
 

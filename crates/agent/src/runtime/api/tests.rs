@@ -9,7 +9,6 @@ use trine_availability::{ProbeOutcome, ProbeRecord};
 use trine_endpoint::{Endpoint, EndpointKind, EndpointLimits, WireProtocol};
 use trine_engine_core::{ProcessState, Role};
 use trine_metrics::{DEFINITIONS, HostReader};
-use trine_platform::RelayThreads;
 use trine_protocol::{Actor, ActorRole, AlarmKind, Change, Epoch, Evidence, Problem, TroubleSeverity};
 
 use super::control::NodeControl;
@@ -242,7 +241,6 @@ async fn a_scrape_has_every_metric_and_asks_nobody() {
     tokio::spawn(run_metrics(
         t.node.monitoring.clone(),
         t.engine.clone(),
-        RelayThreads::inline(),
         Some(host),
         status_source(&t.node),
     ));

@@ -172,6 +172,10 @@ async fn answer(node: &Arc<Node>, from: &NodeName, method: &str, body: Bytes) ->
         "applications/grant" => {
             response_body(&applications::grant_here(&node.applications, parse(&body)?).await)
         }
+        "applications/locale" => {
+            response_body(&applications::check_locale_here(&node.applications, parse(&body)?).await)
+        }
+        "log/read" => response_body(&crate::features::logs::own_log(node, parse(&body)?).await),
         "activity/own" => response_body(&applications::own_activity(&node.applications).await),
         "activity/end" => {
             response_body(&applications::end_session_here(&node.applications, parse(&body)?).await)

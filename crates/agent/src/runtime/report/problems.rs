@@ -129,13 +129,14 @@ pub(super) fn own_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     without_effects(node, all.into_iter().filter_map(problem).collect())
 }
 
-/// The findings of `trine doctor` about the problems that this node reports, and on the primary about the
-/// cluster's critical alarms. Leaves out what the findings in `found` say already.
-pub(crate) fn problem_findings(node: &Node, found: &[Finding]) -> Vec<Finding> {
+/// The findings of `trine doctor` about the problems that this node reports, and on the leader of consensus
+/// about the cluster's critical alarms: the critical findings, and the others. Leaves out what the findings
+/// in `found` say already.
+pub(crate) fn problem_findings(node: &Node, found: &[Finding]) -> [Vec<Finding>; 2] {
     use AlarmKind::{CopiesDiffer, ExposedAccounts, Link, MemberLists, Notifications, Settings, Store};
     let (seen, reconciler) = (node.inspection.borrow().clone(), node.reconciler.borrow().clone());
     let (state, mut problems) = (node.state(), all_problems(node, &seen, &reconciler));
-    for (id, trouble) in state.troubles.iter().filter(|_| state.primary() == Some(node.me())) {
+    for (id, trouble) in state.troubles.iter().filter(|_| node.consensus.is_leader()) {
         let is_critical = trouble.severity == TroubleSeverity::Critical && trouble.alarm_since_ms.is_some();
         if is_critical && trouble.about.is_none() && problems.iter().all(|p| p.kind != AlarmKind::of(id)) {
             problems.push(Problem::new(AlarmKind::of(id), &trouble.text));
@@ -150,18 +151,33 @@ pub(crate) fn problem_findings(node: &Node, found: &[Finding]) -> Vec<Finding> {
     problems.retain(|p| {
         // These kinds have findings of their own.
         !matches!(p.kind, CopiesDiffer | ExposedAccounts | MemberLists | Notifications | Settings | Store)
+            && p.kind != AlarmKind::Finding
             // The good end of a link has no problem.
             && (p.kind != Link || !p.other.as_ref().is_some_and(has_bad_links))
             && (p.kind != AlarmKind::DiskMissing || p.other.is_none())
             && !found.iter().any(|finding| finding.places.iter().any(|place| is_told_by(p, place)))
     });
     let finding = |kind: &AlarmKind| {
-        let what = format!("the agent reports a problem ({})", kind.facts().id);
+        let row = kind.facts();
+        let what = format!("{} ({})", row.title, row.id);
         let places = problems.iter().filter(|p| p.kind == *kind).map(|p| p.text.clone()).collect();
-        let why = format!("Its alarm has the severity {}: see docs/alarms.md.", kind.facts().severity);
-        Finding::warning(&what, places, &why, &kind.remedy(None))
+        Finding::warning(
+            &what,
+            places,
+            "This is an alarm, or becomes one: see docs/alarms.md.",
+            &kind.remedy(None),
+        )
     };
-    AlarmKind::ALL.iter().filter_map(finding).collect()
+    // A failover has critical problems for a moment.
+    let has_lasted = |kind: AlarmKind| match kind {
+        AlarmKind::NoMajority => !node.cluster_view.borrow().is_current(&*node.clock),
+        _ => state.troubles.iter().any(|(id, t)| AlarmKind::of(id) == kind && t.alarm_since_ms.is_some()),
+    };
+    let is_critical =
+        |kind: AlarmKind| kind.facts().severity == TroubleSeverity::Critical && has_lasted(kind);
+    [true, false].map(|wanted| {
+        AlarmKind::ALL.iter().filter(|kind| is_critical(**kind) == wanted).filter_map(finding).collect()
+    })
 }
 
 /// A problem's text may go on with its cure.

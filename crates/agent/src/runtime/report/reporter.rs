@@ -179,6 +179,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         is_applying,
         problems,
         service,
+        unserved_since_ms: *node.availability.probes.unserved_since_ms.lock(),
         site: node.site().map(|_| node.site.report.borrow().clone()),
         comparisons: Some(ComparisonReport {
             own,
@@ -263,6 +264,7 @@ fn status(node: &Node, seen: &Inspection, reconciler: &ReconcilerState, report: 
         cpu_percent: *node.replicas.registry.cpu_percent.borrow(),
         speed: node.failover.latencies.speed.borrow().clone(),
         slow: None,
+        resources: node.capacity.resources.lock().clone(),
         flow_delay_ms: u64::try_from(seen.flow_delay.as_nanos().div_ceil(1_000_000))
             .ok()
             .filter(|ms| *ms > 0),

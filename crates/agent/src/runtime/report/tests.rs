@@ -82,20 +82,21 @@ async fn an_alarm_of_the_database_is_recorded_once() {
 #[tokio::test(start_paused = true)]
 async fn doctor_names_the_problems_that_the_agent_knows() {
     let t = crate::testing::TestNode::new("n1").await;
-    assert_eq!(super::problems::problem_findings(&t.node, &[]), []);
+    assert_eq!(super::problems::problem_findings(&t.node, &[]), [[], []]);
     t.node.failover.reconciler_state.send_modify(|state| state.problem = Some("no start".into()));
     t.node.inspection.send_modify(|seen| {
         (seen.alarm, seen.unwell) = (Some("commits wait".into()), Some("no answer".into()));
     });
-    let found = super::problems::problem_findings(&t.node, &[]);
+    let [_, found] = super::problems::problem_findings(&t.node, &[]);
     assert_eq!(
         Vec::from_iter(found.iter().flat_map(|f| &f.places)),
         ["no start", "commits wait", "no answer"]
     );
     assert_eq!(found[0].remedy, trine_protocol::AlarmKind::GoalFails.remedy(None));
-    assert_eq!(super::problems::problem_findings(&t.node, &found), [], "nothing is said twice");
+    assert_eq!(super::problems::problem_findings(&t.node, &found), [[], []], "nothing is said twice");
     t.consensus.set_leader(None);
-    assert!(super::problems::problem_findings(&t.node, &found)[0].what.contains("no-majority"));
+    let [critical, _] = super::problems::problem_findings(&t.node, &found);
+    assert!(critical[0].what.contains("no-majority"));
 }
 
 #[tokio::test(start_paused = true)]

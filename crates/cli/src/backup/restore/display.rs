@@ -4,7 +4,6 @@ use indicatif::ProgressBar;
 use parking_lot::Mutex;
 use serde_json::{Map, Value, json};
 use trine_agent::CatalogView;
-use trine_engine_core::OffsetUnit;
 use trine_restore::{ReadEstimate, RestoreEvent, RestoreJob, describe_replay, replay_time};
 use trine_store::{FetchEvent, Manifest, RestorePlan, RestoreTarget};
 
@@ -31,7 +30,7 @@ pub(super) fn describe_as(job: &RestoreJob, what: &str) -> String {
     if let RestoreTarget::Time(time_ms) = job.target {
         lines.push(format!("  asked for    {}", local_time::with_zone(time_ms)));
     }
-    lines.push(format!("  restores     {}", describe_point(plan.point, OffsetUnit::of_store(descriptor))));
+    lines.push(format!("  restores     {}", describe_point(&CatalogView(&job.catalog).point(plan.point))));
     lines.push(format!("  base backup  {}, {}", plan.backup.id, print::bytes(plan.backup.size)));
     let log = plan.log.transactions.map(|count| format!("{count} transactions"));
     lines.push(format!("  log          {}", log.or(plan.log_bytes().map(print::bytes)).unwrap_or_default()));

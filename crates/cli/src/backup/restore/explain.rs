@@ -94,8 +94,11 @@ fn explain_no_plan(catalog: &Catalog, target: &RestoreTarget, error: StoreError)
                     format!("the store lacks the transaction log that the backup {name} needs")
                 }
             };
-            Failure::not_safe(format!("{what}\n{}", describe_windows(&catalog.windows(), unit)))
-                .hint("nothing was changed; choose one of these times or positions with --to")
+            Failure::not_safe(format!(
+                "{what}\n{}",
+                describe_windows(&trine_agent::CatalogView(catalog).list().restorable)
+            ))
+            .hint("nothing was changed; choose one of these times or positions with --to")
         }
         StoreError::NoSuchBackup(_) => Failure::from(error).hint("`trine backup list` shows the backups"),
         StoreError::AmbiguousTime(first, last) => {

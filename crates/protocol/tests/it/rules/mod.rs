@@ -1,6 +1,7 @@
 //! Tests of single decisions of the controller, of elections and of nodes, and of the commands that the state
 //! accepts.
 
+mod capacity;
 mod caution;
 mod common;
 mod elections;

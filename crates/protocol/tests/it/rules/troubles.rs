@@ -145,7 +145,7 @@ fn a_trouble_becomes_an_alarm_at_its_time_and_ends() {
         ("replicas", 60, |c| c.reports_problem(2, AlarmKind::Replicas, None), end_problems),
         ("autoscaling", 60, |c| c.reports_problem(1, AlarmKind::Autoscaling, None), end_problems),
         ("dns-update-fails", 60, |c| c.reports_problem(1, AlarmKind::DnsUpdate, None), end_problems),
-        ("writer-endpoint", 60, |c| c.reports_problem(2, AlarmKind::WriterEndpoint, None), end_problems),
+        ("writer-endpoint", 30, |c| c.reports_problem(2, AlarmKind::WriterEndpoint, None), end_problems),
     ];
     for (id, seconds, begin, end) in cases {
         let mut c = Monitored::new();
@@ -175,6 +175,16 @@ fn probes_that_fail_because_commits_wait_are_no_trouble_of_their_own() {
     c.lost.clear();
     c.pass(70);
     assert!(c.is_alarm("writer-endpoint"));
+}
+
+#[test]
+fn the_alarm_about_new_clients_says_who_has_the_connections() {
+    let mut c = Monitored::new();
+    c.reports_problem(2, AlarmKind::WriterEndpoint, None);
+    c.reports_problem(1, AlarmKind::Connections, None);
+    c.pass(40);
+    let full = c.trouble("connections/n1").unwrap().text.clone();
+    assert!(c.trouble("writer-endpoint").unwrap().text.ends_with(&format!(". {full}")));
 }
 
 /// Only the primary compares the copies.

@@ -141,6 +141,7 @@ fn finding(FileFinding { from, problem, cure }: FileFinding) -> Finding {
         what: what.to_owned(),
         places: vec![problem.text],
         more: 0,
+        is_urgent: false,
         why: why.to_owned(),
         remedy: format!("{cure}."),
     }
