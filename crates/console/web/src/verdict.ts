@@ -38,6 +38,7 @@ export function alarmsOf(status: Status): TroubleView[] {
 export function verdictOf({ verdict: said }: Pick<Status, "verdict">, now: number): Verdict {
     if (!said) return verdict("unknown", "The state of the cluster is unknown.", "Run `trine status`.");
     const { tone, headline, todo, since_ms } = said;
-    const since = since_ms ? `Writes stopped ${duration(Math.max(0, now - since_ms))} ago. ` : "";
+    const seconds = since_ms && Math.max(1, Math.round((now - since_ms) / 1000));
+    const since = seconds ? `Writes stopped ${duration(seconds * 1000)} ago. ` : "";
     return verdict(tone, headline, since + todo);
 }

@@ -659,6 +659,11 @@ test("doctor's notes are counted, and its result ends with a node", async (t) =>
     t.after(() => trine("local", "start-node", standby));
     await trine("local", "kill-node", standby);
     await headline(page, "The cluster has changed since doctor ran.");
+    await page.locator(".notices").getByText(`(${standby})`).waitFor();
+    await press(page, "Examine again");
+    const finding = page.getByRole("listitem").filter({ hasText: "(link)" }).first();
+    await finding.getByText("Runbook").click();
+    await finding.getByText("One node can't connect to another's agent").waitFor();
 });
 
 test("two nodes are dead", async (t) => {
@@ -690,7 +695,9 @@ test("two nodes are dead", async (t) => {
         await visit(page, "timeline");
         const card = page.getByRole("article").first();
         const [, pause] = /paused for (.*)/.exec(await card.getByText(/writes paused for/).innerText());
-        const { from_ms, to_ms } = (await read("/v1/availability", standby)).outages.at(-1);
+        // A busy machine loses other seconds too.
+        const { outages } = await read("/v1/availability", standby);
+        const { from_ms, to_ms } = outages.find((outage) => outage.to_ms > killedAt + 10_000);
         const seconds = (to_ms - from_ms) / 1000;
         assert.ok(seconds >= leastS, `${seconds} s`);
         assert.equal(pause, seconds < 120 ? `${seconds} s` : `${Math.floor(seconds / 60)} min`);

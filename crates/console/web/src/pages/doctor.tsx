@@ -3,13 +3,14 @@
 import { useEffect, useState } from "preact/hooks";
 
 import { ApiFailure, api, nodeNow } from "../api/client";
-import type { FindingSeverity, Findings } from "../api/types";
+import type { ClusterFinding, FindingSeverity, Findings } from "../api/types";
 import { count, exactTime, list, sentence } from "../format";
 import { status } from "../state/cluster";
 import { Command, Headline, Prose, withCode } from "../ui/parts";
 import { Shape } from "../ui/shape";
 import { type Tone, type Verdict, verdict, verdictOf } from "../verdict";
 import { AfterLogin } from "./login";
+import { Runbook } from "./overview/runbook";
 
 const SEVERITIES: Record<FindingSeverity, [Tone, string]> = {
     critical: ["bad", "critical problem"],
@@ -77,6 +78,10 @@ export const DoctorPage = () => (
     </AfterLogin>
 );
 
+/** A finding that is also an alarm ends with the alarm's kind in brackets. */
+const kindOf = ({ what, why }: ClusterFinding) =>
+    (why.includes("alarms.md") && /\(([a-z-]+)\)$/.exec(what)?.[1]) || "";
+
 function FindingList({ found }: { found: Findings }) {
     return (
         <ul class="findings">
@@ -100,6 +105,7 @@ function FindingList({ found }: { found: Findings }) {
                                 {finding.more > 0 && ` and ${finding.more} more`}
                             </p>
                         )}
+                        {kindOf(finding) && <Runbook id={kindOf(finding)} />}
                     </div>
                 </li>
             ))}

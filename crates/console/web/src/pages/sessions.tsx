@@ -80,7 +80,7 @@ function judge(activity: Activity | null, failure: ApiFailure | null, all: Row[]
     if (fullest && fullest.share > CROWDED) return verdict("warn", fullest.text, summary);
     const silent = activity.nodes.filter(({ problem }) => problem).map(({ node }) => node);
     if (silent.length === 0) return verdict("good", "No session waits for a lock.", summary);
-    return verdict("unknown", `The sessions of ${list(silent)} are not known.`, "No other waits for a lock.");
+    return verdict("unknown", `The sessions of ${list(silent)} are not known.`, "The reasons are below.");
 }
 
 function SessionTable({ all }: { all: Row[] }) {

@@ -54,6 +54,7 @@ export function pauseOf(incident: Incident): string {
     if (incident.isCreation) return "";
     const endMs = incident.beganMs + incident.lengthMs;
     if ((months.value[monthOf(endMs)]?.untilMs ?? 0) < endMs) return "the pause is not known yet";
-    const ms = outagesOf(incident).reduce((sum, { from_ms, to_ms }) => sum + to_ms - from_ms, 0);
+    // A short outage just before or after it is another one, as in the list of the month's outages.
+    const ms = Math.max(0, ...outagesOf(incident).map(({ from_ms, to_ms }) => to_ms - from_ms));
     return ms > 0 ? `writes paused for ${duration(ms)}` : "the probes saw no pause";
 }

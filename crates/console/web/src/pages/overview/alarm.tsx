@@ -4,7 +4,7 @@ import { openAction } from "../../actions/draft";
 import { adviceFor } from "../../advice";
 import type { TroubleView } from "../../api/types";
 import { duration, moment, sentence } from "../../format";
-import { now } from "../../state/cluster";
+import { now, status } from "../../state/cluster";
 import { hrefOf } from "../../state/route";
 import { Control } from "../../ui/control";
 import { Command, Facts, Prose } from "../../ui/parts";
@@ -15,6 +15,7 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
     const advice = adviceFor(alarm);
     const tone = alarm.severity === "critical" ? "bad" : "warn";
     const failed = alarm.checks.filter((check) => !check.ok).length;
+    const node = status.value?.nodes.find((n) => n.name === alarm.about && n.state !== "unreachable");
     const summary = failed > 0 ? `${failed} of ${alarm.checks.length} checks failed` : "What is known";
     return (
         <article class={`alarm ${tone}`} aria-label={`Alarm: ${alarm.title}`}>
@@ -40,7 +41,7 @@ export function Alarm({ alarm }: { alarm: TroubleView }) {
                             Rebuild {alarm.about} …
                         </Control>
                     )}
-                    {alarm.about && <a href={hrefOf("logs", { from: alarm.about })}>Read the logs</a>}
+                    {node && <a href={hrefOf("logs", { from: node.name })}>Read the logs</a>}
                 </div>
                 <Runbook id={alarm.id} />
                 <details>

@@ -15,10 +15,8 @@ const FRESH_MS = 60_000;
 
 /** What the nodes have found so far. */
 function findings({ checks }: TroubleView): string {
-    const good = checks.filter((check) => check.ok).length;
-    return checks.length === 0
-        ? "The nodes are investigating."
-        : `The nodes have investigated: ${good} of ${checks.length} checks are good.`;
+    const failed = checks.filter((check) => !check.ok).length;
+    return failed === 0 ? "" : `${failed} of the nodes' ${checks.length} checks have failed.`;
 }
 
 export function UnderWay({ known }: { known: Status }) {
