@@ -123,7 +123,8 @@ fn lsn(text: &str) -> Result<u64> {
 #[test]
 fn old_primary_with_writes_of_its_own_is_rewound() {
     scenario("rewound", &Options::network(), |s| {
-        n1_diverges(s, 40_000)?;
+        // Linux lets the buffers of a connection grow to 36 MB, and the update writes 650 bytes for each row.
+        n1_diverges(s, 80_000)?;
         // A catalog that nobody has changed since the copies were made.
         let untouched = || fs::metadata(s.cluster.node("n1").data().join("base/1/1255"))?.modified();
         let before = untouched()?;
