@@ -39,13 +39,18 @@ impl Mysql {
         })
     }
 
+    /// A binlog that was reset ends before the primary's epoch. Each standby would seem to have all of it.
     pub(crate) async fn read_offset(&self, role: Role) -> Result<u64, EngineError> {
+        const ACTION: &str = "report where the binlog of its epoch ends";
         let mut session = self.session().await?;
         let end = match role {
             Role::Standby => self.config.dialect.standby_ends(&mut session).await?.0,
             Role::Primary => self.log_end(&mut session).await?.number,
         };
         self.return_session(session);
+        if role == Role::Primary && log_end::epoch_of(end) != self.must_be_primary(ACTION)? {
+            return Err(EngineError::Unreadable { action: ACTION });
+        }
         Ok(end)
     }
 

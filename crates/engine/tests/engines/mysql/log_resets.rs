@@ -1,5 +1,6 @@
 //! A primary's binary log that somebody resets.
 
+use trine_engine_core::Role;
 use trine_engine_core::engine::*;
 use trine_protocol::Epoch;
 
@@ -17,8 +18,11 @@ async fn a_reset_log_is_reported_and_the_data_is_complete(cluster: Cluster) {
     root.run("create table app.orders (id int primary key)").await;
     root.run("insert into app.orders values (1)").await;
     let is_renamed = cluster.is_mysql() && !root.value("select version()").await.starts_with("8.0.");
+    node.engine.read_offset(Role::Primary).await.unwrap();
     root.run(if is_renamed { "reset binary logs and gtids" } else { "reset master" }).await;
     root.run("insert into app.orders values (2)").await;
+    // A strong reader would take any standby for one that has both rows.
+    node.engine.read_offset(Role::Primary).await.unwrap_err();
     node.kill_and_wait().await;
     node.engine.start().await.unwrap();
     let sealed = node.engine.seal().await.unwrap();
