@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use crate::missing_file::if_found;
 
-/// The maximum size of a log file, in bytes. Beside the log there is at most one older file of the same size.
+/// The maximum size of a log file, in bytes. Beside the log there is one older file of about this size.
 pub const MAX_LOG_SIZE: u64 = 16 << 20;
 
 /// The path of the older part of a log: `LOG.1`.
@@ -44,7 +44,9 @@ pub fn rotate_open_log(log: &Path) -> io::Result<bool> {
     if length <= MAX_LOG_SIZE {
         return Ok(false);
     }
-    let copied = copy_end(&file, length - MAX_LOG_SIZE, &rotated_path(log));
+    // Only a flood is cut. Otherwise a reader who follows the log finds its place again in the copy.
+    let from = if length > MAX_LOG_SIZE + MAX_LOG_SIZE / 4 { length - MAX_LOG_SIZE } else { 0 };
+    let copied = copy_end(&file, from, &rotated_path(log));
     file.set_len(0)?;
     copied.map(|()| true)
 }
@@ -111,7 +113,10 @@ mod tests {
         let rounds: Vec<u8> = both.into_iter().filter(|b| *b != b'x').collect();
         assert!(rounds.len() >= 16, "{rounds:?}");
         assert_eq!(rounds, (50 - u8::try_from(rounds.len()).unwrap()..50).collect::<Vec<_>>());
-        assert!(fs::metadata(&old).unwrap().len() <= MAX_LOG_SIZE);
+        assert_eq!(fs::metadata(&old).unwrap().len(), MAX_LOG_SIZE + 16);
+        writer.set_len(3 * MAX_LOG_SIZE).unwrap();
+        rotate_open_log(&log).unwrap();
+        assert_eq!(fs::metadata(&old).unwrap().len(), MAX_LOG_SIZE);
     }
 
     #[test]
