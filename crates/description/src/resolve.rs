@@ -104,6 +104,7 @@ impl DatabaseDescription {
             remove: self.remove.iter().map(|name| placeholders.data.join(name)).collect(),
             ready: ReadyCheck { check: check(&self.ready)?, within: self.ready_within },
             health: HealthCheck { check: check(&self.health)?, failures: self.health_failures },
+            probe: check(&self.probe)?,
             stop: StopMethod { signal: self.stop_signal, patience: self.stop_patience },
             files: self.files.iter().map(|(name, text)| (placeholders.run.join(name), fill(text))).collect(),
             description: Arc::new(self.clone()),
@@ -193,7 +194,8 @@ impl DatabaseDescription {
             CheckMethodTemplate::Connect { send, .. } => send.clone(),
             CheckMethodTemplate::Command { .. } => None,
         };
-        let mut texts = self.files.values().cloned().chain(sends(&self.ready)).chain(sends(&self.health));
+        let checks = [&self.ready, &self.health, &self.probe];
+        let mut texts = self.files.values().cloned().chain(checks.into_iter().filter_map(sends));
         if plain || !texts.any(|t| t.contains(Placeholder::Password)) {
             return Ok(());
         }

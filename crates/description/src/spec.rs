@@ -168,6 +168,8 @@ pub struct DatabaseSpec {
     pub ready: ReadyCheck,
     /// How a hung database is recognised.
     pub health: HealthCheck,
+    /// What a client sends through the writer endpoint to find out whether it may write.
+    pub probe: Check,
     /// How the database is stopped cleanly.
     pub stop: StopMethod,
     pub(super) files: Vec<(PathBuf, String)>,

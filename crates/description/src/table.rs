@@ -14,7 +14,7 @@ use serde::Deserialize;
 use toml::Spanned;
 
 use super::template::{Template, TemplateContext};
-use check::{HealthTable, PartialCheck, ReadyTable};
+use check::{HealthTable, PartialCheck, ProbeTable, ReadyTable};
 pub use container::{BindMount, PullPolicy, RegistryLogin};
 pub(super) use container::{PartialContainer, user_numbers};
 use values::{
@@ -45,6 +45,7 @@ pub struct DatabaseTable {
     ready: ReadyTable,
     #[serde(default)]
     health: HealthTable,
+    probe: Option<ProbeTable>,
     stop_signal: Option<Spanned<String>>,
     stop_patience_ms: Option<Spanned<i64>>,
     uri: Option<Spanned<String>>,
@@ -108,6 +109,7 @@ pub struct PartialDescription {
     ready_within: Option<Duration>,
     health: PartialCheck,
     health_failures: Option<u32>,
+    probe: Option<PartialCheck>,
     stop_signal: Option<Signal>,
     stop_patience: Option<Duration>,
     uri: Option<Template>,
@@ -167,6 +169,7 @@ pub struct DatabaseDescription {
     pub(super) ready_within: Duration,
     pub(super) health: CheckTemplate,
     pub(super) health_failures: u32,
+    pub(super) probe: CheckTemplate,
     pub(super) stop_signal: Signal,
     pub(super) stop_patience: Duration,
     pub(super) uri: Option<Template>,
@@ -252,6 +255,7 @@ impl DatabaseTable {
                 100..=86_400_000,
             )?,
             health: self.health.check()?,
+            probe: self.probe.as_ref().map(ProbeTable::check).transpose()?,
             health_failures: number(self.health.failures.as_ref(), "database.health.failures", 1..=1000, "")?,
             stop_signal: self.stop_signal.as_ref().map(signal).transpose()?,
             stop_patience: millis(

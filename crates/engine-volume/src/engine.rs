@@ -368,7 +368,7 @@ impl Connections for VolumeEngine {
     }
 
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(VolumeProbe(self.inner.config.spec.health.check.clone())))
+        Some(Arc::new(VolumeProbe(self.inner.config.spec.probe.clone())))
     }
 
     async fn drill_rows(&self, request: DrillRowsRequest) -> Result<DrillRows, EngineError> {

@@ -9,7 +9,7 @@ use trine_description::{Check, CheckAnswer, CheckMethod, read_answer};
 use trine_engine_core::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};
 use trine_platform::BoxStream;
 
-/// A client that sends the database's own health check through the endpoint. It writes nothing.
+/// A client that sends `[database.probe]`, or else the health check, through the endpoint.
 #[derive(Debug)]
 pub(super) struct VolumeProbe(pub(super) Check);
 

@@ -1,4 +1,4 @@
-//! The tables `[database.ready]` and `[database.health]`: the checks of a database.
+//! The tables `[database.ready]`, `[database.health]` and `[database.probe]`: the checks of a database.
 
 use std::time::Duration;
 
@@ -34,6 +34,14 @@ pub(super) struct HealthTable {
     pub(super) failures: Option<Spanned<i64>>,
 }
 
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct ProbeTable {
+    send: Spanned<String>,
+    expect: Spanned<String>,
+    alive: Option<Vec<Spanned<String>>>,
+}
+
 /// The checked content of one table about a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PartialCheck {
@@ -43,7 +51,7 @@ pub(super) struct PartialCheck {
     deadline: Option<Duration>,
 }
 
-/// The keys that both tables have.
+/// The keys of all three tables.
 struct CheckKeys<'a> {
     table: &'static str,
     tcp: Option<&'a Spanned<bool>>,
@@ -71,6 +79,15 @@ impl HealthTable {
         let (command, expect) = (self.command.as_ref(), self.expect.as_ref());
         let alive = self.alive.as_deref();
         CheckKeys { table, tcp, send, command, expect, alive, every, deadline }.check()
+    }
+}
+
+impl ProbeTable {
+    pub(super) fn check(&self) -> Result<PartialCheck, InvalidValue> {
+        let (table, alive) = ("database.probe", self.alive.as_deref());
+        let (send, expect) = (Some(&self.send), Some(&self.expect));
+        CheckKeys { table, tcp: None, send, command: None, expect, alive, every: None, deadline: None }
+            .check()
     }
 }
 
@@ -126,6 +143,10 @@ impl CheckKeys<'_> {
 }
 
 impl PartialCheck {
+    pub(super) fn has_method(&self) -> bool {
+        self.how.is_some()
+    }
+
     pub(super) fn with_defaults(self, defaults: Self) -> Self {
         Self {
             // The texts of `alive` belong to the answer to one particular question.

@@ -49,6 +49,8 @@ impl PartialDescription {
             remove: self.remove.or(defaults.remove),
             ready: self.ready.with_defaults(defaults.ready),
             ready_within: self.ready_within.or(defaults.ready_within),
+            // A database that needs another health check would not understand the preset's probe either.
+            probe: self.probe.or(if self.health.has_method() { None } else { defaults.probe }),
             health: self.health.with_defaults(defaults.health),
             health_failures: self.health_failures.or(defaults.health_failures),
             stop_signal: self.stop_signal.or(defaults.stop_signal),
@@ -84,6 +86,7 @@ impl PartialDescription {
             remove: self.remove.unwrap_or_default(),
             ready: self.ready.complete(Duration::from_millis(50), second * 5),
             ready_within: self.ready_within.unwrap_or(minute * 10),
+            probe: self.probe.unwrap_or_else(|| self.health.clone()).complete(second, second * 5),
             health: self.health.complete(second, second * 5),
             health_failures: self.health_failures.unwrap_or(3),
             stop_signal: self.stop_signal.unwrap_or(Signal::TERM),
