@@ -68,7 +68,7 @@ pub use peers::{PeerConnector, PeerRequest};
 pub use replica::{ReplicaDatabase, ReplicaOptions, ReplicaProgress};
 pub use replication_stopped::ReplicationStopped;
 pub use sealed::Sealed;
-pub use settings::DatabaseSettings;
+pub use settings::{DatabaseSettings, SettingsForecast};
 pub use verification::{Cursor, Difference, Remedy, ReplayFault, Verification};
 pub use versions::Versions;
 pub use writer_probe::{ProbeAnswer, ProbeError, ProbeTls, WriterProbe};

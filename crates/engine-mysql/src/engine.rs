@@ -20,7 +20,8 @@ use trine_engine_core::{
     Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
     OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress,
     ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed,
-    ServerParameters, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier, Versions, WriterProbe,
+    ServerParameters, SettingsForecast, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier,
+    Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock};
 use trine_protocol::{
@@ -465,7 +466,7 @@ impl ServerParameters for MysqlEngine {
         self.inner.fitted.send_replace((defaults, replay_memory));
     }
 
-    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<SettingsForecast, EngineError> {
         let new = settings.parameters.clone();
         self.run(|this| async move { in_time(this.judge_settings(&new)).await }).await
     }

@@ -28,8 +28,8 @@ use trine_engine_core::{
     Finding, FollowOutcome, Inspection, LogHolder, LogRetention, LogRoom, Measurements, Observation,
     OffsetUnit, OptionalParts, Passwords, PeerConnector, PeerRequest, PendingRestart, ProcessState, Progress,
     ReplayFault, ReplicaDatabase, ReplicaOptions, Replication, ReplicationStopped, Role, Sealed,
-    ServerParameters, SharedCredentials, SwitchoverChecks, SyncBarrier, Upstream, Verification, Verifier,
-    Versions, WriterProbe,
+    ServerParameters, SettingsForecast, SharedCredentials, SwitchoverChecks, SyncBarrier, Upstream,
+    Verification, Verifier, Versions, WriterProbe,
 };
 use trine_platform::{BoxStream, Clock, LocalStream};
 use trine_protocol::{
@@ -584,7 +584,7 @@ impl ServerParameters for PostgresEngine {
         (tuning.fitted, tuning.replay_memory) = (defaults, replay_memory);
     }
 
-    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<SettingsForecast, EngineError> {
         let (this, settings) = (self.inner(), settings.clone());
         self.threads.run(async move { in_time(this.judge_settings(&settings)).await }).await
     }

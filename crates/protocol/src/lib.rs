@@ -83,7 +83,7 @@ pub use report::{CopyState, DatabaseState, NodeReport, ReceivedReport, Repair, S
 pub use restraint_monitor::RestraintMonitor;
 pub use restraints::{ObserverHold, RestraintChange, Restraints};
 pub use rollout::{
-    NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, forecast, next_step,
+    DueRestarts, NextStep, PendingRestart, RolloutReport, RolloutReports, RolloutStep, forecast, next_step,
 };
 pub use session_kill::{KillOutcome, KillRequest};
 pub use site::{

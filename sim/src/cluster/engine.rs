@@ -269,8 +269,11 @@ impl<const IS_SEMISYNC: bool> ServerParameters for SimulatedEngine<IS_SEMISYNC> 
 
     fn fit(&self, _: BTreeMap<String, String>, _: Option<u64>) {}
 
-    async fn judge_settings(&self, _: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError> {
-        Ok(BTreeSet::new())
+    async fn judge_settings(
+        &self,
+        _: &DatabaseSettings,
+    ) -> Result<trine_engine_core::SettingsForecast, EngineError> {
+        Ok(trine_engine_core::SettingsForecast::default())
     }
 
     async fn reconfigure(&self, settings: &DatabaseSettings) -> Result<Option<PendingRestart>, EngineError> {

@@ -31,8 +31,8 @@ pub fn hand_down(node_dir: &Path, specification: &NodeSpecification) -> Result<(
     // A machine that was removed stays out. A replacement that was under way ends.
     let revoked = first.members.as_ref().map(|_| specification.machines.revoked.clone()).unwrap_or_default();
     first.machines = Machines { revoked, ..Machines::default() };
-    // An order for an upgrade is about the data that the earlier group had.
-    first.records.retain(|key, _| !key.starts_with("upgrade"));
+    // An order for an upgrade is about the data that the earlier group had, and its revisions end here.
+    first.records.retain(|key, _| !key.starts_with("upgrade") && !key.starts_with("history."));
     let (state, text) = (node_dir.join("state"), encode_specification(&first));
     if first == NodeSpecification::default() && !state.join(SPECIFICATION_FILE).exists() {
         return Ok(());

@@ -110,6 +110,9 @@ pub struct SettingChange {
     pub key: String,
     /// The value before.
     pub from: Option<String>,
+    /// If nobody has set this parameter: the value that the database has for it.
+    #[serde(default)]
+    pub present: Option<String>,
     /// The value afterwards. It equals `from` if only the source changes, or if both are hidden.
     pub to: Option<String>,
     /// What the change takes.

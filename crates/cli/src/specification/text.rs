@@ -16,6 +16,8 @@ pub(super) fn plan(plan: &SettingsPlan) -> String {
         let [from, to] = [&change.from, &change.to].map(|value| value.as_deref().unwrap_or("not set"));
         let values = if from == to && !to.contains(HIDDEN) {
             format!("{to}, from another source")
+        } else if let Some(present) = &change.present {
+            format!("not set, and now {present} -> {to}")
         } else {
             format!("{from} -> {to}")
         };

@@ -1,12 +1,12 @@
 //! Passwords, parameters and accounts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use async_trait::async_trait;
 use trine_protocol::{ApplicationChange, Applications, UserRight};
 
 use crate::MisplacedAccounts;
-use crate::{Credentials, DatabaseSettings, EngineError, PendingRestart};
+use crate::{Credentials, DatabaseSettings, EngineError, PendingRestart, SettingsForecast};
 
 /// Changes the passwords and certificates that trine has issued. Only the rotation has it.
 #[async_trait]
@@ -41,11 +41,11 @@ pub trait ServerParameters: Send + Sync {
     /// running database, in bytes. They count from the next start or [`reconfigure`](Self::reconfigure) on.
     fn fit(&self, defaults: BTreeMap<String, String>, replay_memory: Option<u64>);
 
-    /// Checks other settings, and changes nothing. Returns the changed parameters that need a restart.
+    /// Checks other settings, and changes nothing.
     ///
     /// # Errors
     /// [`EngineError::Config`] names the setting that the database does not accept.
-    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<BTreeSet<String>, EngineError>;
+    async fn judge_settings(&self, settings: &DatabaseSettings) -> Result<SettingsForecast, EngineError>;
 
     /// Uses these settings for every later start, and reloads a running database. Returns the restart that
     /// the running database still needs for them. Costs little if it is repeated with the same settings.

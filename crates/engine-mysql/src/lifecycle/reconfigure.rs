@@ -1,12 +1,11 @@
 //! Changes the user's settings while the database runs. What `SET GLOBAL` can't change waits for a restart.
 //! Nothing here takes the lock of the operations, so a failover never waits for it.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use trine_engine_core::common::files::write_readable;
 use trine_engine_core::common::parameters::{Parameters, changed, refusal, restart_for};
-use trine_engine_core::{CopyState, EngineError, PendingRestart, ProcessState};
+use trine_engine_core::{CopyState, EngineError, PendingRestart, ProcessState, SettingsForecast};
 
 use super::settings_check::message;
 use crate::session::{MysqlSession, column, literal};
@@ -60,11 +59,15 @@ impl Mysql {
         write_readable(&self.paths.applied(), &serde_json::to_string(applied).unwrap_or_default())
     }
 
-    pub(crate) async fn judge_settings(&self, new: &Parameters) -> Result<BTreeSet<String>, EngineError> {
+    pub(crate) async fn judge_settings(&self, new: &Parameters) -> Result<SettingsForecast, EngineError> {
         let mut session = self.new_session().await.ok();
         self.check_change(new)?;
         self.try_change(new, session.as_mut()).await?;
-        let (old, mut restarts) = (self.parameters(), BTreeSet::new());
+        let (old, mut forecast) = (self.parameters(), SettingsForecast::default());
+        let mut variables = match &mut session {
+            Some(session) => global(session).await?,
+            None => Parameters::new(),
+        };
         let differing = changed(&self.chosen(&old), &self.chosen(new));
         for key in changed(&old, new) {
             let name = normalize_name(&key).trim_start_matches("loose_").to_owned();
@@ -72,11 +75,12 @@ impl Mysql {
                 Some(session) if !is_start_only(&name) => is_dynamic(session, &name).await?,
                 _ => false,
             };
+            forecast.present.extend(variables.remove(&name).map(|value| (key.clone(), value)));
             if !reloads && differing.contains(&name) {
-                restarts.insert(key);
+                forecast.restarts.insert(key);
             }
         }
-        Ok(restarts)
+        Ok(forecast)
     }
 
     fn check_change(&self, new: &Parameters) -> Result<(), EngineError> {

@@ -9,7 +9,7 @@ use tokio::time::{sleep, timeout};
 use tokio_postgres::Row;
 use trine_engine_core::common::files::write_readable;
 use trine_engine_core::common::parameters::{changed, refusal, restart_for};
-use trine_engine_core::{CopyState, DatabaseSettings, EngineError, PendingRestart};
+use trine_engine_core::{CopyState, DatabaseSettings, EngineError, PendingRestart, SettingsForecast};
 
 use crate::backup::altered;
 use crate::config::file::{Settings, settings_in, text_of};
@@ -28,6 +28,9 @@ const STARTED_FILE: &str = "started.conf";
 /// The settings that only a start changes, whether they differ from the built-in value, and their value.
 const START_ONLY: &str = "select lower(name), setting is distinct from boot_val, current_setting(name) \
     from pg_settings where context = 'postmaster'";
+/// The values of the whole server. What the agent's session overrides is left out.
+const PRESENT: &str = "select lower(name), current_setting(name) from pg_settings \
+    where source in ('default', 'configuration file', 'command line', 'environment variable', 'override')";
 /// The settings whose value in the files is wrong, or needs a restart.
 const NOT_APPLIED: &str =
     "select lower(name) from pg_file_settings where error is not null and name is not null";
@@ -95,7 +98,7 @@ impl Postgres {
     pub(crate) async fn judge_settings(
         &self,
         new: &DatabaseSettings,
-    ) -> Result<BTreeSet<String>, EngineError> {
+    ) -> Result<SettingsForecast, EngineError> {
         config::check(&new.parameters)?;
         hba::check(&new.hba)?;
         self.validate_settings(&new.parameters).await?;
@@ -110,7 +113,9 @@ impl Postgres {
             }
         }
         // A database that does not run gets all of them with its start.
-        let Ok(session) = self.new_session().await else { return Ok(names) };
+        let Ok(session) = self.new_session().await else {
+            return Ok(SettingsForecast { restarts: names, ..SettingsForecast::default() });
+        };
         for row in query(&session, IN_USE).await? {
             let (name, count, what): (&str, i64, &str) = (row.get(0), row.get(1), row.get(2));
             // Of these settings, only this one may be left at PostgreSQL's default.
@@ -126,6 +131,9 @@ impl Postgres {
                 return Err(refusal(name, value, &why));
             }
         }
+        let mut present: Settings =
+            query(&session, PRESENT).await?.iter().map(|row| (row.get(0), row.get(1))).collect();
+        present.retain(|name, _| new.parameters.contains_key(name));
         let start_only = query(&session, START_ONLY).await?;
         names.retain(|name| match start_only.iter().find(|row| row.get::<_, &str>(0) == name) {
             Some(row) => {
@@ -133,7 +141,9 @@ impl Postgres {
             }
             None => name == LOG_LEVEL,
         });
-        Ok(names)
+        let wanted = chosen.iter().filter_map(|(name, value)| Some((name.clone(), limits::number(value)?)));
+        let primary_first = limits::above(limits::running(&session).await?, &wanted.collect());
+        Ok(SettingsForecast { restarts: names, primary_first: primary_first.into_keys().collect(), present })
     }
 
     fn check_libraries(&self, name: &str, list: &str) -> Result<(), EngineError> {

@@ -10,7 +10,22 @@ use crate::{
 /// Nine members need fewer than fifty steps.
 const MAX_STEPS: usize = 100;
 
-/// Returns the steps of the rollout after `edit`, if the nodes in `restarts` ask for these restarts and
+/// The restarts that the nodes will ask for.
+#[derive(Clone, Debug, Default)]
+pub struct DueRestarts {
+    /// Those that a node asks for as soon as it has the revision.
+    pub at_once: BTreeMap<NodeName, PendingRestart>,
+    /// Whether the standbys ask for one when a new epoch has begun with the new values.
+    pub behind_primary: bool,
+}
+
+impl FromIterator<(NodeName, PendingRestart)> for DueRestarts {
+    fn from_iter<T: IntoIterator<Item = (NodeName, PendingRestart)>>(all: T) -> Self {
+        Self { at_once: all.into_iter().collect(), behind_primary: false }
+    }
+}
+
+/// Returns the steps of the rollout after `edit`, if the nodes ask for the restarts in `due` and
 /// nothing fails. A last [`NextStep::Wait`] says where it would stop.
 ///
 /// `now` are the nodes as they are. `None`: all members work, and nothing else holds the rollout up.
@@ -19,8 +34,9 @@ pub fn forecast(
     state: &ClusterState,
     now: Option<&Readiness>,
     edit: &SpecificationEdit,
-    mut restarts: BTreeMap<NodeName, PendingRestart>,
+    due: DueRestarts,
 ) -> Vec<NextStep> {
+    let DueRestarts { at_once: mut restarts, mut behind_primary } = due;
     let (mut state, mut steps) = (state.clone(), Vec::new());
     let Some(by) = state.primary().cloned() else { return steps };
     if now.is_none() {
@@ -48,6 +64,11 @@ pub fn forecast(
                 let fit = |n: &&NodeName| **n != primary && nodes.works(n) && !state.is_leaving(n);
                 let successor = state.next_voters().filter(may_lead).find(fit).filter(|_| !renews);
                 primary = successor.unwrap_or(&primary).clone();
+                if std::mem::take(&mut behind_primary) {
+                    for standby in nodes.working.iter().filter(|node| **node != primary) {
+                        restarts.entry(standby.clone()).or_insert(PendingRestart::Database(String::new()));
+                    }
+                }
                 state.electorate = state.next_voters().cloned().collect();
                 state.adopt_timing();
             }

@@ -14,7 +14,7 @@ mod step;
 
 use std::collections::BTreeMap;
 
-pub use forecast::forecast;
+pub use forecast::{DueRestarts, forecast};
 pub use step::{NextStep, PendingRestart, RolloutReport, RolloutStep};
 
 use crate::{

@@ -91,6 +91,8 @@ fn tune_postgres(s: &Scenario) -> Result<()> {
     let (is_done, said) = run(cluster, &["set", "engine.hba=['local all x md5 a=b']", "--yes"])?;
     ensure!(!is_done && said.contains("unrecognized authentication option"), "{said}");
 
+    let (_, plan) = run(cluster, &["set", "engine.parameters.max_locks_per_transaction=30", "--dry-run"])?;
+    ensure!(plan.contains("1. A standby takes over") && plan.contains("not set, and now"), "{plan}");
     change(cluster, "set max_connections=60 max_worker_processes=12 wal_buffers=1MB", 1)?;
     all_say(cluster, LIMITS, "60 12")?;
     all_say(cluster, "show wal_buffers", "1MB")?;
@@ -109,6 +111,8 @@ fn postgres() {
 fn reloads_restarts_and_rolls_back(database: TestDatabase) {
     scenario_on(database, "parameters", Options::local(), |s| {
         let (cluster, writer) = (&s.cluster, s.light_writer()?);
+        let (_, plan) = run(cluster, &["set", "engine.parameters.join_buffer_size=1M", "--dry-run"])?;
+        ensure!(plan.contains("now \"262144\""), "{plan}");
         let values = "select @@max_connections, @@global.join_buffer_size, @@global.slow_query_log";
         sql(cluster, "n2", "set global slow_query_log = ON")?;
         ensure!(doctor_says(cluster, "SET GLOBAL")?);

@@ -39,6 +39,7 @@ fn settings_are_planned_changed_shown_and_reverted() {
         says(cluster, values, 0, "Nothing changes")?;
         says(cluster, "set members.n2.priority=50 --if-revision 0", 1, "in the meantime")?;
         says(cluster, "set members.n2.priority=50", 0, "Nothing restarts")?;
+        says(cluster, "settings --history", 0, "set members.n2.priority = 50")?;
         for line in ["settings", "settings --history", "settings --export", "events"] {
             ensure!(!says(cluster, line, 0, "app.secret")?.contains("hunter2"), "{line} shows the secret");
         }
@@ -51,7 +52,8 @@ fn settings_are_planned_changed_shown_and_reverted() {
         says(cluster, &apply, 0, "the loss of one node stops the writes")?;
         says(cluster, "settings work_mem", 0, "\"5MB\" file")?;
         says(cluster, "set timing.lease_ms=5s --yes", 3, "none can restart")?;
-        says(cluster, "settings --revert 0", 0, "sync.acks: 2 -> 1")?;
+        let reverted = says(cluster, "settings --revert 0", 0, "sync.acks: 2 -> 1")?;
+        ensure!(reverted.contains("members.n2.priority: 50 -> 100"), "{reverted}");
 
         says(cluster, "set timing.lease_ms=5s --yes", 0, "is in force")?;
         ensure!(cluster.wait_healthy()?.epoch > epoch, "the new lease has no epoch");

@@ -114,7 +114,7 @@ pub(crate) async fn change(
         wanted.values().try_for_each(|member| check_values(member, &node.config().me.address))?;
         node.config().with_specification(&planned).map_err(|e| ApiError::wrong_use(error_chain(&e)))?;
     }
-    let steps = trine_protocol::forecast(&state, None, &edit, BTreeMap::new());
+    let steps = trine_protocol::forecast(&state, None, &edit, trine_protocol::DueRestarts::default());
     let mut preview = preview(&state, &request.change, &wanted, &rollout_status(node, &state).away, &steps);
     preview.warnings.extend(alarms::warning(node, &state, &actor, Change::Revise(edit.clone())));
     Ok(MembersAnswer {

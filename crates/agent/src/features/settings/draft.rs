@@ -10,6 +10,8 @@ use trine_config::{
 };
 use trine_protocol::{ClusterState, Specification, SpecificationEdit};
 
+use super::MemberHistory;
+use super::view::history;
 use super::wanted::{Wanted, with_values};
 
 /// New values by their keys. `None` unsets a key.
@@ -37,7 +39,7 @@ impl Draft {
         let asked = match (&request.file, reverts_to, request.set.len() + request.unset.len()) {
             (None, None, 1..) => draft.named(specification, request)?,
             (Some(text), None, 0) => draft.declared(specification, text)?,
-            (None, Some(revision), 0) => draft.reverted(specification, revision)?,
+            (None, Some(revision), 0) => draft.reverted(state, revision)?,
             _ => return Err("name either keys, or a file, or a revision".to_owned()),
         };
         draft.change_values(specification, asked)?;
@@ -97,19 +99,24 @@ impl Draft {
         Ok(unset.chain(values.into_iter().map(|(key, value)| (key, Some(value)))).collect())
     }
 
-    fn reverted(&mut self, specification: &Specification, revision: u64) -> Result<Changes, String> {
+    fn reverted(&mut self, state: &ClusterState, revision: u64) -> Result<Changes, String> {
+        let specification = &state.specification;
         let (oldest, newest) = (specification.forgotten, specification.revision);
         if !(oldest..=newest).contains(&revision) {
             return Err(format!("there is no revision {revision} in the history: use {oldest} to {newest}"));
         }
-        if specification.history.back().is_some_and(|last| last.number == revision) {
+        let (mut changes, present) = (specification.way_back_to(revision), self.before.values());
+        if state.holds_elections() {
+            self.notes.push("While the cluster follows, priorities and zones stay as they are.".to_owned());
+        } else {
+            let earlier = MemberHistory::reachable(state).undo(revision, present.clone()).into_iter();
+            changes.extend(earlier.filter(|(k, v)| present.get(k) != Some(v)).map(|(k, v)| (k, Some(v))));
+        }
+        if changes.is_empty() && history(state).last().is_some_and(|last| last.revision == revision) {
             self.notes
                 .push(format!("To undo revision {revision}, revert to {}.", revision.saturating_sub(1)));
         }
-        if specification.members.is_some() {
-            self.notes.push("The members, their priorities and their zones stay as they are.".to_owned());
-        }
-        Ok(specification.way_back_to(revision))
+        Ok(changes)
     }
 
     fn change_values(&mut self, specification: &Specification, asked: Changes) -> Result<(), String> {
@@ -195,6 +202,17 @@ impl Draft {
         let start =
             self.reverts_to.map(|revision| format!("back to revision {revision}: ")).unwrap_or_default();
         shorten(&(start + &words.collect::<Vec<_>>().join(", ")))
+    }
+
+    /// The earlier value of each priority and zone that changes.
+    pub(super) fn members_before(&self) -> Changes {
+        let after = self.after.values();
+        let changed = self
+            .before
+            .values()
+            .into_iter()
+            .filter(|(k, v)| member_key(k).is_some() && after.get(k) != Some(v));
+        changed.map(|(key, value)| (key, Some(value))).collect()
     }
 
     pub(super) fn edit(&self) -> SpecificationEdit {

@@ -32,6 +32,10 @@ pub(crate) struct SettingsVerdict {
     pub(super) untried: Option<String>,
     /// The keys for which the node restarts.
     pub(super) restarts_for: BTreeSet<String>,
+    /// Those of them for which a standby restarts only after the switchover.
+    pub(super) primary_first: BTreeSet<String>,
+    /// The values that the database has now for the parameters that change.
+    pub(super) present: Values,
     /// The parameters that the database itself overrides, also after the change.
     pub(super) hidden: Vec<String>,
     /// The installed version of the database, if the restart would convert the data to it.
@@ -103,7 +107,13 @@ pub(super) async fn try_values(
     }
     if (&parameters, &hba) != (&config.engine.parameters, &config.engine.hba) {
         match engine.judge_settings(&DatabaseSettings { parameters, hba, disposable: Vec::new() }).await {
-            Ok(names) => verdict.restarts_for.extend(names.iter().map(|name| format!("{PARAMETERS}{name}"))),
+            Ok(forecast) => {
+                let key = |name: &String| format!("{PARAMETERS}{name}");
+                verdict.restarts_for.extend(forecast.restarts.iter().map(key));
+                verdict.primary_first = forecast.primary_first.iter().map(key).collect();
+                verdict.present =
+                    forecast.present.iter().map(|(name, v)| (key(name), format!("{v:?}"))).collect();
+            }
             Err(error @ EngineError::Config { .. }) => verdict.rejected = Some(error.chain()),
             Err(error) => verdict.untried = Some(error.chain()),
         }

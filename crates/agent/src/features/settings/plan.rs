@@ -4,14 +4,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use trine_api::{Preview, PreviewCheck, SettingChange, SettingEffect, SettingsPlan};
 use trine_config::{SettingKey, shown_value};
-use trine_protocol::{ClusterState, NextStep, NodeName, PendingRestart, Readiness, RolloutStep, forecast};
+use trine_protocol::{
+    ClusterState, DueRestarts, NextStep, NodeName, PendingRestart, Readiness, RolloutStep, forecast,
+};
 
 use super::draft::Draft;
 use super::nodes::SettingsVerdict;
 
 /// The verdicts of the nodes whose databases run.
 type Verdicts = BTreeMap<NodeName, SettingsVerdict>;
-type Restarts = BTreeMap<NodeName, PendingRestart>;
 
 pub(super) fn plan(
     draft: &Draft,
@@ -26,7 +27,7 @@ pub(super) fn plan(
         preview.warnings = changes.iter().filter_map(|change| risk(draft, state, change)).collect();
         preview.warnings.dedup();
         let is_risky = !preview.warnings.is_empty();
-        let due = due_restarts(verdicts, &changes);
+        let due = due_restarts(state, verdicts, &changes);
         let restarts = add_steps(&mut preview, draft, state, &due, &changes);
         add_untried(&mut preview, state, verdicts);
         if let Some(NextStep::Wait(why)) =
@@ -65,17 +66,27 @@ fn changes(draft: &Draft, verdicts: &Verdicts) -> Vec<SettingChange> {
             effect => effect,
         };
         let [from, to] = [&before, &after].map(|all| all.get(key).map(|value| shown_value(key, value)));
-        SettingChange { key: key.clone(), from, to, effect }
+        let present =
+            verdicts.values().find_map(|verdict| verdict.present.get(key)).filter(|_| from.is_none());
+        SettingChange { key: key.clone(), from, present: present.map(|v| shown_value(key, v)), to, effect }
     };
     keys.into_iter().map(change).collect()
 }
 
 /// The restarts that the nodes will ask for.
-fn due_restarts(verdicts: &Verdicts, changes: &[SettingChange]) -> Restarts {
+fn due_restarts(state: &ClusterState, verdicts: &Verdicts, changes: &[SettingChange]) -> DueRestarts {
     let of_agent = changes.iter().any(|change| change.effect == SettingEffect::AgentRestart);
     let restart = if of_agent { PendingRestart::Agent } else { PendingRestart::Database };
-    let due = verdicts.iter().filter(|(_, verdict)| !verdict.restarts_for.is_empty());
-    due.map(|(name, _)| (name.clone(), restart(String::new()))).collect()
+    let due = verdicts.iter().filter(|(name, verdict)| {
+        verdict
+            .restarts_for
+            .iter()
+            .any(|key| state.primary() == Some(name) || !verdict.primary_first.contains(key))
+    });
+    DueRestarts {
+        at_once: due.map(|(name, _)| (name.clone(), restart(String::new()))).collect(),
+        behind_primary: verdicts.values().any(|v| !v.restarts_for.is_disjoint(&v.primary_first)),
+    }
 }
 
 /// Puts the steps of the rollout into words. Returns whether sessions may end.
@@ -83,7 +94,7 @@ fn add_steps(
     preview: &mut Preview,
     draft: &Draft,
     state: &ClusterState,
-    due: &Restarts,
+    due: &DueRestarts,
     changes: &[SettingChange],
 ) -> bool {
     let has = |effect| changes.iter().any(|change| change.effect == effect);
@@ -92,6 +103,7 @@ fn add_steps(
     let sessions = if moves { "Sessions move if they can." } else { "Sessions end." };
     let own = if has(SettingEffect::AgentRestart) { " Clients of its endpoints reconnect." } else { "" };
     let (steps, primary) = (forecast(state, None, &draft.edit(), due.clone()), state.primary());
+    let pause = if due.behind_primary { "one switchover, in which it restarts" } else { "one switchover" };
     let mut order = Vec::new();
     for next in &steps {
         let node = match (next, primary) {
@@ -105,11 +117,14 @@ fn add_steps(
         };
         preview.steps.extend(match next {
             NextStep::SwitchOver(_) => vec![
-                format!("A standby takes over from {node}. Writers pause for one switchover. {sessions}"),
+                format!("A standby takes over from {node}. Writers pause for {pause}. {sessions}"),
                 format!("{node} restarts {what} as a standby.{own}"),
             ],
             _ if primary != Some(node) => {
                 vec![format!("{node} restarts {what}, and streams again. {sessions}{own}")]
+            }
+            _ if state.has_successor() && due.behind_primary => {
+                vec![format!("{node} restarts once more, because a standby can lower a limit only now.")]
             }
             _ if state.has_successor() => continue,
             _ => vec![format!(

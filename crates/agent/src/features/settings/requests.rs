@@ -1,12 +1,12 @@
 //! Shows and changes the settings of the cluster for people.
 
 use trine_api::{ApiError, SettingsPlan, SettingsRequest, SpecificationView};
-use trine_protocol::{Actor, Change, ClusterState, DatabaseState, NodeName, Values};
+use trine_protocol::{Actor, Change, ClusterState, DatabaseState, NodeName, Record as _, Revision, Values};
 
 use super::draft::Draft;
 use super::nodes::{PERCENT, SettingsVerdict, own_settings};
 use super::wanted::Wanted;
-use super::{Context, nodes, plan, view};
+use super::{Context, MemberHistory, nodes, plan, view};
 use crate::features::members::wanted_members;
 use crate::features::upgrade;
 use crate::shared::{check_change, joined_state, read_state, revise, rollout_status};
@@ -36,6 +36,14 @@ pub(crate) async fn change(
     }
     let mut edit = draft.edit();
     edit.after = request.expected_revision.unwrap_or(state.specification.revision);
+    let before = draft.members_before();
+    if !before.is_empty() {
+        let (number, at_ms, actor) =
+            (edit.after.saturating_add(1), node.clock.wall_ms(), Some(actor.clone()));
+        let entry =
+            Revision { number, at_ms, actor, summary: edit.summary.clone(), before, rollback_to: None };
+        edit.records.extend([MemberHistory::reachable(&state).with(entry, draft.after.values()).entry()]);
+    }
     check_change(node, &state, Change::Revise(edit.clone())).map_err(ApiError::failed)?;
 
     let values = draft.after.config.specified();

@@ -140,3 +140,28 @@ fn the_overlay_takes_any_members_and_can_be_undone() {
     assert_eq!(plain.keys_needing_agent_restart(&laid), ["endpoint.tls"]);
     assert_eq!(laid.with_specification(&NodeSpecification::default()).unwrap(), plain);
 }
+
+#[test]
+fn a_revert_takes_priorities_back_unless_they_have_changed_in_another_way() {
+    use trine_protocol::{Record as _, Revision};
+    let config = config("postgres");
+    let mut state = ClusterState { members: members_of(&config), ..ClusterState::default() };
+    let ask = |state: &ClusterState, request: SettingsRequest| {
+        Draft::new(Wanted::of(&config, state, state.members.clone()), state, &request).unwrap()
+    };
+    for (number, name, priority) in [(1, "n-2", "7"), (2, "n-2", "8"), (3, "n-3", "9")] {
+        let set = [(format!("members.{name}.priority"), priority.to_owned())].into();
+        let draft = ask(&state, SettingsRequest { set, ..SettingsRequest::default() });
+        let (summary, before) = (draft.summary(), draft.members_before());
+        let entry = Revision { number, at_ms: 0, actor: None, summary, before, rollback_to: None };
+        let (key, record) = super::MemberHistory::reachable(&state).with(entry, draft.after.values()).entry();
+        state.specification.records.insert(key, record.unwrap());
+        (state.specification.revision, state.members) = (number, draft.after.members);
+    }
+    state.members.values_mut().next_back().unwrap().priority = 0;
+    let back =
+        |to| ask(&state, SettingsRequest { revert_to: Some(to), ..SettingsRequest::default() }).summary();
+    assert_eq!(back(1), "back to revision 1: set members.n-2.priority = 7");
+    assert_eq!(back(0), "back to revision 0: set members.n-2.priority = 100");
+    assert_eq!(super::view::history(&state).len(), 3);
+}

@@ -6,6 +6,7 @@ use trine_api::{RevisionView, SettingSource, SettingView};
 use trine_config::{PARAMETERS, SettingKey, member_key, rule_values, shown_value};
 use trine_protocol::{ClusterState, NodeName, PendingRestart, Revision};
 
+use super::MemberHistory;
 use super::nodes::NodeSettings;
 use super::wanted::Wanted;
 
@@ -106,5 +107,8 @@ pub(super) fn history(state: &ClusterState) -> Vec<RevisionView> {
         actor: entry.actor.as_ref().map(|actor| format!("{} from {}", actor.name, actor.from)),
         summary: entry.summary.clone(),
     };
-    state.specification.history.iter().map(view).collect()
+    let of_members = MemberHistory::reachable(state);
+    let all =
+        of_members.revisions().chain(&state.specification.history).map(|entry| (entry.number, view(entry)));
+    all.collect::<BTreeMap<_, _>>().into_values().collect()
 }

@@ -135,9 +135,9 @@ function DryRun({ plan: { changes, preview, command } }: { plan: Plan }) {
     if (changes?.length === 0) return <Note tone="good">This changes nothing.</Note>;
     return (
         <>
-            {changes?.map(({ key, from, to }) => (
+            {changes?.map(({ key, from, present, to }) => (
                 <p key={key}>
-                    <code>{key}</code>: {plain(from) ?? "not set"} → <strong>{plain(to) ?? "not set"}</strong>
+                    <code>{key}</code>: {present ? `not set, and now ${plain(present)}` : (plain(from) ?? "not set")} → <strong>{plain(to) ?? "not set"}</strong>
                 </p>
             ))}
             <PreviewText preview={preview} />

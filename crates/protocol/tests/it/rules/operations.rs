@@ -186,6 +186,14 @@ fn a_forecast_has_the_steps_of_the_rollout_and_what_stops_it() {
         "n2 restarts for it; n3 restarts for it; a switchover for it; the values have proved themselves"
     );
     assert_eq!(steps(&state, Some(&readiness(&state, 3))), "n2 can't be spared: n3 has to stream first");
+    let at_once = [(name(1), PendingRestart::Database("it".into()))].into();
+    let due = trine_protocol::DueRestarts { at_once, behind_primary: true };
+    let order = forecast(&state, None, &new_value(&state), due).into_iter().filter_map(|next| match next {
+        NextStep::Take(RolloutStep::Restart { node, .. }) => Some(Some(node)),
+        NextStep::SwitchOver(_) => Some(None),
+        _ => None,
+    });
+    assert_eq!(order.collect::<Vec<_>>(), [None, Some(name(1)), Some(name(3))]);
     let change = begin(&state, "major upgrade", 1);
     apply_ok(&mut state, change);
     assert!(
