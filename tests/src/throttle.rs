@@ -64,9 +64,18 @@ impl Cluster {
     /// The system refuses.
     pub fn limit_memory(&self, node: &str, bytes: u64) -> Result<Throttle> {
         let throttle = Throttle::create(MEMORY)?;
-        throttle
-            .set(if is_version_2() { "memory.max" } else { "memory.limit_in_bytes" }, &bytes.to_string())?;
+        throttle.limit_bytes(bytes)?;
         throttle.hold(self.node(node), |p| !is_agent(p) && !p.title.contains(" guard "))
+    }
+
+    /// Like [`Self::limit_memory`], with the agent in the same control group, as under systemd.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn limit_node_memory(&self, node: &str, bytes: u64) -> Result<Throttle> {
+        let throttle = Throttle::create(MEMORY)?;
+        throttle.limit_bytes(bytes)?;
+        throttle.hold(self.node(node), |_| true)
     }
 }
 
@@ -106,6 +115,14 @@ impl Throttle {
         let (file, key) =
             if is_version_2() { ("io.max", "wiops=") } else { ("blkio.throttle.write_iops_device", "") };
         self.devices.iter().try_for_each(|device| self.set(file, &format!("{device} {key}{a_second}")))
+    }
+
+    /// Changes a limit of memory.
+    ///
+    /// # Errors
+    /// The system refuses.
+    pub fn limit_bytes(&self, bytes: u64) -> Result<()> {
+        self.set(if is_version_2() { "memory.max" } else { "memory.limit_in_bytes" }, &bytes.to_string())
     }
 
     fn set(&self, file: &str, value: &str) -> Result<()> {

@@ -159,7 +159,7 @@ fn known_loss(accepted: &Accepted) -> Option<(u64, f64)> {
     Some((e.lost_bytes.or(e.lost_transactions)?, e.lost_seconds.unwrap_or_default()))
 }
 
-/// Waits until the primary that was requested accepts writes.
+/// Waits until the primary that was requested is open. A database that refuses writes would do so anywhere.
 pub(crate) async fn next_primary(
     client: &Client,
     accepted: &Accepted,
@@ -168,12 +168,9 @@ pub(crate) async fn next_primary(
     timeout: Duration,
 ) -> CliResult<Status> {
     let is_done: DonePredicate<'_> = &|s: &Status| {
-        s.epoch > before.epoch
-            && s.writable
-            && s.primary.is_some()
-            && to.is_none_or(|n| s.primary.as_ref() == Some(n))
+        s.epoch > before.epoch && s.has_open_primary() && to.is_none_or(|n| s.primary.as_ref() == Some(n))
     };
-    let any: DonePredicate<'_> = &|s: &Status| s.epoch > before.epoch && s.writable && s.primary.is_some();
+    let any: DonePredicate<'_> = &|s: &Status| s.epoch > before.epoch && s.has_open_primary();
     // If the request has a number, the cluster itself reports whether the right node leads.
     let is_done = if accepted.request.is_some() { any } else { is_done };
     wait::until_done(client, accepted, is_done, None, timeout).await

@@ -67,7 +67,11 @@ fn lines(activity: &Activity, shows_idle: bool) -> Vec<String> {
 }
 
 fn session_row(node: &str, session: &DatabaseSession) -> [String; 9] {
-    let blockers: Vec<String> = session.blocked_by.iter().map(|id| format!("{node}/{id}")).collect();
+    let blocker = |id: &u64| match *id {
+        trine_protocol::DatabaseSession::PREPARED => "a prepared transaction".to_owned(),
+        id => format!("{node}/{id}"),
+    };
+    let blockers: Vec<String> = session.blocked_by.iter().map(blocker).collect();
     [
         format!("{node}/{}", session.id),
         session.client.clone().unwrap_or_default(),

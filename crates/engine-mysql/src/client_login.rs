@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use tokio::io::AsyncWriteExt;
 use trine_engine_core::common::client_filter::{ClientFilter, Verdict, filtered, refusal};
+use trine_engine_core::common::refused_logins;
 use trine_platform::{BoxFuture, BoxStream, LocalStream};
 use trine_protocol::ClientOrigin;
 
@@ -119,6 +120,7 @@ impl LoginFilter {
                         String::from_utf8_lossy(user.get(..96).unwrap_or(&user)),
                         from.ip()
                     );
+                    refused_logins::note(Some(from));
                     return Ok(error(&packet, 1045, "28000", &text));
                 }
                 (Ok((_, config)), _) => tls = config,

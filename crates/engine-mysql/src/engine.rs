@@ -381,7 +381,11 @@ impl Connections for MysqlEngine {
     }
 
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {
-        Some(Arc::new(MysqlProbe::new(self.inner.info(), self.inner.credentials.clone())))
+        Some(Arc::new(MysqlProbe::new(
+            self.inner.config.dialect,
+            self.inner.info(),
+            self.inner.credentials.clone(),
+        )))
     }
 
     async fn drill_rows(&self, _: DrillRowsRequest) -> Result<DrillRows, EngineError> {

@@ -14,6 +14,8 @@ use tokio::time::sleep;
 use trine_engine_core::{EngineError, ProbeAnswer, ProbeError, ProbeTls, SharedCredentials, WriterProbe};
 use trine_platform::BoxStream;
 
+use super::copy::BACKUP_MARK;
+use super::dialect::Dialect;
 use super::dialect_info::DialectInfo;
 use super::lifecycle::accounts::is_login_refused;
 use super::probe_tls::forward_login;
@@ -29,13 +31,19 @@ const MAX_POLLS: usize = 7;
 /// The server checks whether it may write before it finds that this table does not exist.
 const WRITE: &str = "delete from app.`trine probe` where false";
 
+/// MariaDB looks for the table before it waits for the global read lock, except in this statement.
+const LOCK: &str = "lock tables app.`trine probe` write";
+
 /// `ER_OPTION_PREVENTS_STATEMENT` and `ER_CANT_EXECUTE_IN_READ_ONLY_TRANSACTION`.
 const READ_ONLY: u16 = 1290;
 const READ_ONLY_TRANSACTION: u16 = 1792;
-/// `ER_LOCK_WAIT_TIMEOUT`: on MySQL, somebody holds `FLUSH TABLES WITH READ LOCK`.
+/// `ER_LOCK_WAIT_TIMEOUT`: somebody holds `FLUSH TABLES WITH READ LOCK`, or a `BACKUP STAGE`.
 const LOCKED: u16 = 1205;
-/// `ER_DBACCESS_DENIED_ERROR` and `ER_TABLEACCESS_DENIED_ERROR`.
-const DENIED: [u16; 2] = [1044, 1142];
+/// `ER_DBACCESS_DENIED_ERROR`, `ER_TABLEACCESS_DENIED_ERROR`, `ER_USER_LIMIT_REACHED` and
+/// `ER_MUST_CHANGE_PASSWORD`.
+const DENIED: [u16; 4] = [1044, 1142, 1226, 1820];
+/// `ER_BAD_DB_ERROR` and `ER_NO_SUCH_TABLE`.
+const NOT_FOUND: [u16; 2] = [1049, 1146];
 
 /// A client with the user `app`. It changes nothing: `app` has no table that every cluster has, and each
 /// change would add a transaction to the binary log. Instead, it begins a write, and asks whether commits
@@ -43,13 +51,14 @@ const DENIED: [u16; 2] = [1044, 1142];
 #[derive(derive_more::Debug)]
 #[debug("MysqlProbe(…)")] // Does not show the password.
 pub(super) struct MysqlProbe {
+    dialect: Dialect,
     info: &'static DialectInfo,
     credentials: SharedCredentials,
 }
 
 impl MysqlProbe {
-    pub(super) fn new(info: &'static DialectInfo, credentials: SharedCredentials) -> Self {
-        Self { info, credentials }
+    pub(super) fn new(dialect: Dialect, info: &'static DialectInfo, credentials: SharedCredentials) -> Self {
+        Self { dialect, info, credentials }
     }
 
     async fn ask(&self, port: u16, connected: &AtomicBool) -> Result<ProbeAnswer, Error> {
@@ -62,15 +71,20 @@ impl MysqlProbe {
         connected.store(true, Ordering::Relaxed);
         session.query_drop("set session lock_wait_timeout = 1").await?;
         let read_only = |why: &str| ProbeAnswer::ReadOnly(why.to_owned());
+        let is_locked = self.dialect == Dialect::MariaDb
+            && matches!(session.query_drop(LOCK).await, Err(Error::Server(e)) if e.code == LOCKED)
+            && session.query_first(format!("select is_free_lock({BACKUP_MARK})")).await? == Some(true);
         let answer = match session.query_drop(WRITE).await {
+            _ if is_locked => read_only("a session holds the global read lock, or a backup lock"),
             Err(Error::Server(e)) if e.code == READ_ONLY => read_only("read_only is on"),
             Err(Error::Server(e)) if e.code == READ_ONLY_TRANSACTION => {
                 read_only("transaction_read_only is on")
             }
             Err(Error::Server(e)) if e.code == LOCKED => read_only("a session holds the global read lock"),
             Err(Error::Server(e)) if DENIED.contains(&e.code) => ProbeAnswer::Refused(e.message),
-            // After any other error of the server, the session goes on.
-            _ => self.check_commits(&mut session).await?,
+            Err(Error::Server(e)) if NOT_FOUND.contains(&e.code) => self.check_commits(&mut session).await?,
+            Err(error) => return Err(error),
+            Ok(()) => self.check_commits(&mut session).await?,
         };
         // The answer has come: nothing depends on the end of the session.
         let _ = session.disconnect().await;

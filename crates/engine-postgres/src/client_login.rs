@@ -7,6 +7,7 @@ use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use trine_engine_core::EngineError;
 use trine_engine_core::common::client_filter::{ClientFilter, Verdict, filtered, refusal};
+use trine_engine_core::common::refused_logins;
 use trine_engine_core::common::threads::Threads;
 use trine_platform::{BoxFuture, BoxStream};
 use trine_protocol::ClientOrigin;
@@ -99,7 +100,10 @@ impl ClientFilter for LoginFilter {
                 };
                 match role.map(|role| judge(&rules, &startup.login, &origin, &role)) {
                     Ok(Ok(())) => {}
-                    Ok(Err(why)) => return Ok(fatal("28000", &why)),
+                    Ok(Err(why)) => {
+                        refused_logins::note(origin.address);
+                        return Ok(fatal("28000", &why));
+                    }
                     Err(error) => return Ok(fatal("57P03", &format!("trine: {}", error.chain()))),
                 }
             }

@@ -58,8 +58,14 @@ pub fn memory_in_use() -> Option<(u64, u64)> {
     };
     let info = text("/proc/meminfo");
     let total = field(&info, "MemTotal:")? << 10;
-    let machine = (total.saturating_sub(field(&info, "MemAvailable:")? << 10), total);
-    let group = own_memory_limit().filter(|(limit, _)| *limit < total).and_then(|(limit, group)| {
+    // ZFS gives its cache back down to `c_min`, but the kernel does not count it as available.
+    let arc = text("/proc/spl/kstat/zfs/arcstats");
+    let of_arc = |name: &str| {
+        arc.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().last()?.parse::<u64>().ok())
+    };
+    let cache = of_arc("size ").unwrap_or(0).saturating_sub(of_arc("c_min ").unwrap_or(0));
+    let machine = (total.saturating_sub((field(&info, "MemAvailable:")? << 10) + cache), total);
+    let group = own_memory_limit().filter(|(limit, _)| *limit <= total).and_then(|(limit, group)| {
         let files = ["memory.current", "memory.usage_in_bytes"];
         let charged = files.into_iter().find_map(|file| field(&text(group.join(file)), ""))?;
         let counts = text(group.join("memory.stat"));

@@ -61,10 +61,15 @@ pub struct DatabaseSession {
     pub transaction_seconds: Option<f64>,
     /// What an active session waits for, in the database's words.
     pub wait: Option<String>,
-    /// The sessions of the same database whose locks it waits for.
+    /// The sessions of the same database whose locks it waits for. 0 stands for a prepared transaction.
     pub blocked_by: Vec<u64>,
     /// The present statement, or the last one of an open transaction. Only admins get it.
     pub statement: Option<String>,
+}
+
+impl DatabaseSession {
+    /// Stands in `blocked_by` for a prepared transaction, which has no session.
+    pub const PREPARED: u64 = 0;
 }
 
 /// All runs of statements that differ only in their values.

@@ -25,7 +25,7 @@ pub enum Resource {
     Slot,
     /// The same for a slot without a consumer.
     IdleSlot,
-    /// Prepared statements, or the agent's file descriptors.
+    /// Prepared statements, the connections of one account, or the agent's file descriptors.
     Handles,
 }
 
@@ -88,6 +88,13 @@ impl Supply {
     /// Creates a measurement whose consumer is unknown.
     pub fn new(resource: Resource, name: impl Into<String>, used: u64, limit: u64) -> Self {
         Self { resource, name: name.into(), used, limit, consumer: String::new() }
+    }
+
+    /// The connections of an account or a database with a limit of its own. A limit below ten is meant to be
+    /// reached.
+    #[must_use]
+    pub fn of_own_limit(whose: &str, used: u64, limit: u64) -> Option<Self> {
+        (limit >= 10).then(|| Self::new(Resource::Handles, format!("connections of {whose}"), used, limit))
     }
 
     /// The share in use, in percent.

@@ -22,6 +22,13 @@ pub fn expiry(pem: &str) -> Option<i64> {
     certificates(pem).iter().filter_map(|der| Some(CertificateInfo::parse(der).ok()?.not_after.0)).min()
 }
 
+/// When the first certificate of a chain begins and ends, in seconds since the Unix epoch.
+#[must_use]
+pub fn validity(pem: &str) -> Option<(i64, i64)> {
+    let leaf = CertificateInfo::parse(certificates(pem).first()?).ok()?;
+    Some((leaf.not_before.0, leaf.not_after.0))
+}
+
 /// When an agent's certificate was issued, in milliseconds since the Unix epoch. 0: it does not say.
 #[must_use]
 pub fn issued_ms(pem: &str) -> u64 {

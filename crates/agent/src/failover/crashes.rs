@@ -3,35 +3,57 @@
 
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 use trine_engine_core::ProcessState;
 use trine_engine_core::guard::{blocking, tail};
 use trine_platform::shorten;
 use trine_protocol::{EventKind, Evidence};
 
 use super::Failover;
+use crate::shared::ProblemSource;
 
 /// How much of the end of the database's log is searched, in bytes.
 const LOG_TAIL_BYTES: u64 = 64 << 10;
 
+/// How long a database may take to stop after one of its processes was killed.
+const KILL_WINDOW: Duration = Duration::from_secs(30);
+
+/// How long a kill for lack of memory stays a problem. The kill has freed the memory, so no figure shows it.
+const KILL_SHOWN: Duration = Duration::from_mins(15);
+
 /// Records an event for each end of the database that a signal or a lack of memory explains. Never returns.
 pub(crate) async fn run_crash_reports(node: Arc<Failover>) {
     let (mut process, log) = (node.engine.process(), node.config().dir.join("log/database.log"));
+    let mut expiry = JoinSet::new();
     loop {
         if process.wait_for(|state| *state == ProcessState::Running).await.is_err() {
             return std::future::pending().await;
         }
         let length = async || tokio::fs::metadata(&log).await.map_or(0, |file| file.len());
-        let (kills, start) = (blocking(memory_kills).await, length().await);
-        let _ = process.wait_for(|state| *state == ProcessState::Stopped).await;
+        let (mut kills, start) = ([blocking(memory_kills).await; 2], length().await);
+        // The counter is the machine's. Only the kills just before the end can explain it.
+        while timeout(KILL_WINDOW, process.wait_for(|state| *state == ProcessState::Stopped)).await.is_err() {
+            kills = [kills[1], blocking(memory_kills).await];
+        }
         let signal = node.engine.exit_signal();
         let of_run = trine_platform::bytes_added(length().await, start).min(LOG_TAIL_BYTES);
         let of_first = signal.map(|signal| format!("its first process was terminated by signal {signal}"));
         let Some(mut cause) = postgres_crash(&tail(&log, of_run).await).or(of_first) else { continue };
-        if blocking(memory_kills).await > kills {
+        let is_killed = signal == Some(9) || cause.contains("by signal 9:");
+        if is_killed && blocking(memory_kills).await > kills[0] {
             cause += ". The kernel has killed a process for lack of memory: raise the limit, or let the \
                       database use less";
-        } else if signal == Some(9) || cause.contains("by signal 9:") {
+            node.problems.set(ProblemSource::MemoryKill, Some(format!("the database has crashed: {cause}")));
+            expiry.shutdown().await;
+            let node = Arc::clone(&node);
+            expiry.spawn(async move {
+                sleep(KILL_SHOWN).await;
+                node.problems.set(ProblemSource::MemoryKill, None);
+            });
+        } else if is_killed {
             cause += ". The kernel has counted no kill for lack of memory, but systemd-oomd and earlyoom \
                       send this signal too";
         }

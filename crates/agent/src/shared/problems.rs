@@ -16,8 +16,13 @@ pub(crate) enum ProblemSource {
     HeldLog,
     /// The disk for temporary files is full.
     TempDisk,
+    /// The kernel has recently killed the database for lack of memory.
+    MemoryKill,
     /// The files for the clients' TLS can't be used.
     ClientTls,
+    /// The certificate of `endpoint.cert_file` expires.
+    #[from(skip)]
+    ClientCertificate(AlarmKind),
     #[from]
     Store(StoreTask),
     /// The only source of this kind, or the usual one.
@@ -49,8 +54,9 @@ impl ProblemSource {
         match self {
             Self::Clone | Self::Site | Self::Store(_) => AlarmKind::Store,
             Self::HeldLog | Self::TempDisk => AlarmKind::DiskSpace,
+            Self::MemoryKill => AlarmKind::Memory,
             Self::ClientTls => AlarmKind::CertificateFiles,
-            Self::Kind(kind) => kind,
+            Self::ClientCertificate(kind) | Self::Kind(kind) => kind,
         }
     }
 }

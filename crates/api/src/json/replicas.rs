@@ -16,6 +16,9 @@ pub struct ReplicaReport {
     /// Where the replica accepts the nodes' connections. An unspecified IP address stands for the address
     /// that the report comes from.
     pub address: SocketAddr,
+    /// The port to which clients connect at this address.
+    #[serde(default)]
+    pub client_port: Option<u16>,
     /// The certificate that the replica presents there, in PEM. Each process has another one.
     pub certificate: String,
     /// What the replica is doing.
@@ -103,6 +106,9 @@ pub struct ReplicaStatus {
     pub name: NodeName,
     /// Where the nodes connect to the replica: `address:port`.
     pub address: String,
+    /// Where clients connect to the replica itself: `address:port`. A replica of 0.3.0 does not say.
+    #[serde(default)]
+    pub endpoint: Option<String>,
     /// What the replica is doing.
     pub state: ReplicaState,
     /// The position of the data that new sessions see, in the notation of the engine.

@@ -54,6 +54,7 @@ function replica(name, state, more = {}) {
     return {
         name,
         address: `10.0.5.${name.slice(1)}:6434`,
+        endpoint: `10.0.5.${name.slice(1)}:6433`,
         state,
         position: "0/5A0011C8",
         staleness_seconds: 1.2,

@@ -439,8 +439,7 @@ test("a text with quotes is edited as the database has it", async (t) => {
     await page.getByRole("row", { name: /^store.url file:/ }).waitFor();
 });
 
-// A priority is stored with the members, whose changes make no revision.
-test("the top Revert undoes the change of a priority", { todo: true }, async (t) => {
+test("the top Revert undoes the change of a priority", async (t) => {
     const { page, standby, cluster } = await openPrimary(t, "settings");
     const priority = async () => (await settled()).nodes.find(({ name }) => name === standby).priority;
     const before = await priority();
@@ -507,7 +506,14 @@ test("an idle session that blocks another one is shown, and ended after a questi
     await page.keyboard.press("Escape");
     assert.equal(await waiting.count(), 1);
 
-    await page.getByRole("row", { name: /holder.*idle for.*blocks 1 session/ }).getByText("End …").click();
+    // The overview names a queue of several sessions, and its head.
+    connect(t, uri, "second", "begin; select pg_advisory_xact_lock(86); commit;");
+    await visit(page, "overview");
+    await headline(page, /^Some clients wait\./);
+    await page.getByText(/behind the session n\d\/\d+ of the program holder/).waitFor();
+    await visit(page, "sessions");
+
+    await page.getByRole("row", { name: /holder.*idle for.*blocks 2 sessions/ }).getByText("End …").click();
     await panelOf(page).getByRole("button", { name: /^End the session/ }).click();
     await closeAfter(page, "The session is ended.");
     await isServed;
@@ -515,6 +521,20 @@ test("an idle session that blocks another one is shown, and ended after a questi
     await page.getByText(/n\d uses \d+ of \d+ connections/).waitFor();
     await page.getByRole("row", { name: /^leak as app on n\d 3 3$/ }).getByRole("link").click();
     await page.getByRole("row", { name: /leak.*idle for/ }).nth(2).waitFor();
+});
+
+test("the overview names the program that has taken all connections", async (t) => {
+    const { page, primary } = await openPrimary(t);
+    const uri = await writerUri();
+    const limit = Number(await sql(primary, "show max_connections"));
+    for (let i = 0; i < limit; i++) connect(t, uri, "leaky", "");
+    // A probe may have held the last connection for a moment.
+    const timer = setInterval(() => connect(t, uri, "leaky", ""), 500);
+    t.after(() => clearInterval(timer));
+    await headline(page, /^Clients can't write\. Connections are running out/);
+    await page.getByText(/belong to the program leaky/).waitFor();
+    assert.doesNotMatch(await page.getByRole("main").innerText(), /Writes work|notice nothing/);
+    clearInterval(timer);
 });
 
 test("the logs of another node are searched and followed, and stay text", async (t) => {

@@ -24,6 +24,7 @@ pub mod parameters;
 pub mod password_hash;
 pub mod quoting;
 pub mod recent_messages;
+pub mod refused_logins;
 pub mod replace_copy;
 pub mod replay_monitor;
 pub mod safe_fs;

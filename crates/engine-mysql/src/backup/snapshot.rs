@@ -118,7 +118,7 @@ impl MysqlBackups {
         let mysql = &self.mysql;
         match mysql.config.dialect {
             Dialect::MariaDb => {
-                mysql.copy_at_rate(to, rate).await?;
+                mysql.marked(mysql.copy_at_rate(to, rate)).await?;
                 mysql.prepare_backup(to).await?;
                 let last = copied_to(to, session).await?;
                 mysql.account.write(&to.join(own::COPIED_TO), format!("{}\n", last.text).as_bytes())?;

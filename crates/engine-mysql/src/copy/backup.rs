@@ -3,11 +3,13 @@
 use std::collections::VecDeque;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 use std::{fs, io};
 
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::sync::watch;
+use tokio::time::sleep;
 use trine_engine_core::common::files::remove_file;
 use trine_engine_core::common::log_excerpt::without_values;
 use trine_engine_core::common::safe_fs;
@@ -34,7 +36,29 @@ const FAILED: u32 = u32::MAX;
 /// The file in which a backup says how far it reaches: its newer name and its older name.
 pub(crate) const POSITION_FILES: [&str; 2] = ["mariadb_backup_binlog_info", "xtrabackup_binlog_info"];
 
+/// The user lock by which the probes know that `mariadb-backup` runs for trine, and blocks only DDL.
+pub(crate) const BACKUP_MARK: &str = "'trine backup'";
+
 impl Mysql {
+    /// Holds [`BACKUP_MARK`] while `backup` runs. Another backup may have it first.
+    pub(crate) async fn marked<T>(&self, backup: impl Future<Output = T>) -> T {
+        let mark = async {
+            let (mut session, take) = (self.new_session().await?, format!("do get_lock({BACKUP_MARK}, 0)"));
+            loop {
+                session.run("mark a backup", &take).await?;
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        let mut backup = std::pin::pin!(backup);
+        tokio::select! {
+            done = &mut backup => done,
+            Err::<(), EngineError>(error) = mark => {
+                tracing::debug!(error = error.chain(), "the backup goes on without its mark");
+                backup.await
+            }
+        }
+    }
+
     /// The command that writes a backup of the running database to its standard output.
     pub(super) fn backup_command(&self) -> Command {
         let program = self.binaries.tool("mariadb-backup");

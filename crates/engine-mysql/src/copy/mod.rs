@@ -24,7 +24,7 @@ use tokio::time::sleep;
 use trine_platform::BoxStream;
 use trine_protocol::NodeName;
 
-pub(super) use self::backup::{POSITION_FILES, parse_position};
+pub(super) use self::backup::{BACKUP_MARK, POSITION_FILES, parse_position};
 use self::table_files::table_files;
 use trine_engine_core::common::files::{remove_tree, sync_all};
 use trine_engine_core::common::replace_copy::{keep_old_copy, replace_copy};
@@ -74,7 +74,7 @@ impl Mysql {
         }
         send_json(&mut stream, &Ok::<_, String>(this.offer(identity).await)).await?;
         match this.config.dialect {
-            Dialect::MariaDb => this.unless_stuck(from, this.send_backup(from, stream)).await,
+            Dialect::MariaDb => this.unless_stuck(from, this.marked(this.send_backup(from, stream))).await,
             Dialect::MySql => this.unless_stuck(from, this.serve_clone(stream)).await,
         }
     }

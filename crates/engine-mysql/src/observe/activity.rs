@@ -14,6 +14,9 @@ const ACTION: &str = "list its sessions";
 pub(super) const LISTED: &str =
     "user not in ('trine', 'trine_replication', 'system user', 'event_scheduler')";
 
+/// The state of a session that waits until older statements have closed a table that `FLUSH TABLES` has marked.
+pub(super) const FLUSH_WAIT: &str = "Waiting for table flush";
+
 /// Each session that waits for the definition of a table, with each session that uses this table.
 const TABLE_WAITS: &str = "select distinct wt.processlist_id, gt.processlist_id \
     from performance_schema.metadata_locks w join performance_schema.metadata_locks g \
@@ -69,6 +72,17 @@ impl Mysql {
                 client: None,
             })
         });
+        let mut sessions: Vec<DatabaseSession> = sessions.collect();
+        // No view says who has the table open. It is most likely the oldest statement.
+        let waits_for_flush = |session: &DatabaseSession| session.wait.as_deref() == Some(FLUSH_WAIT);
+        let running = sessions
+            .iter()
+            .filter(|s| s.statement.is_some() && !waits_for_flush(s) && s.blocked_by.is_empty());
+        let running = running.filter(|session| session.wait.as_deref() != Some("User lock"));
+        let oldest = running.max_by(|a, b| a.seconds.total_cmp(&b.seconds)).map(|s| (s.id, s.seconds));
+        for waiter in sessions.iter_mut().filter(|session| waits_for_flush(session)) {
+            waiter.blocked_by.extend(oldest.filter(|(_, age)| *age >= waiter.seconds).map(|(id, _)| id));
+        }
         // The statistics name no user. The agent's own statements are in no database.
         let query = format!(
             "select schema_name, left(digest_text, {}), count_star, sum_timer_wait / 1e12, \
@@ -91,10 +105,7 @@ impl Mysql {
         let note = "statements are not counted, because performance_schema is off: run \
                     `trine set engine.statistics=true`";
         session.close().await;
-        Ok(DatabaseActivity::new(
-            sessions.collect(),
-            is_on.then(|| statements.collect()).ok_or(note.to_owned()),
-        ))
+        Ok(DatabaseActivity::new(sessions, is_on.then(|| statements.collect()).ok_or(note.to_owned())))
     }
 
     /// Each session that waits for a lock, with each session that has the lock.

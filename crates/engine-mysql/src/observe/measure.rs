@@ -63,8 +63,10 @@ impl Mysql {
         let transactions: BTreeMap<u64, u64> = pairs(&mut session, TRANSACTIONS).await?;
         let (connections, oldest_transaction) = count_clients(&clients, &transactions);
         let commits = count_of(self.log_end(&mut session).await?.number);
-        let (supplies, lock_waits) =
+        let (mut supplies, lock_waits) =
             (super::supplies::limits(&mut session).await?, self.long_waits(&mut session).await?);
+        // `LOCK TABLES` on the accounts must not hide the other figures.
+        supplies.extend(self.account_limits(&mut session).await.unwrap_or_default());
         drop(session);
         let data = self.paths.data.clone();
         let files = blocking(move || FileSizes::read(&data)).await;

@@ -32,16 +32,36 @@ pub(super) async fn limits(session: &mut MysqlSession) -> Result<Vec<Supply>, En
 }
 
 impl Mysql {
+    /// The sessions of each account that has a limit of its own. A user with several hosts is left out,
+    /// because the process list does not say which account a session has.
+    pub(super) async fn account_limits(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<Vec<Supply>, EngineError> {
+        let limits = "select user, max(if(max_user_connections > 0, max_user_connections, \
+                      greatest(@@global.max_user_connections, 0))) from mysql.user \
+                      group by user having count(*) = 1 and min(max_user_connections) >= 0";
+        let (list, listed) = (self.info().process_list, super::activity::LISTED);
+        let counts = format!("select user, count(*) from {list} where {listed} group by user");
+        let limits: BTreeMap<String, u64> = pairs(session, limits).await?;
+        let counts: BTreeMap<String, u64> = pairs(session, &counts).await?;
+        let supply = |(user, used): (String, u64)| {
+            Supply::of_own_limit(&format!("the account {user}"), used, *limits.get(&user)?)
+        };
+        Ok(counts.into_iter().filter_map(supply).collect())
+    }
+
     /// The clients that wait for a lock, and their longest wait. A wait in `GET_LOCK` is often meant to last.
     pub(super) async fn long_waits(
         &self,
         session: &mut MysqlSession,
     ) -> Result<Option<(u64, Duration)>, EngineError> {
         let query = format!(
-            "select count(*), max(time) from {} where {} and (state like 'Waiting for % lock' or id in \
+            "select count(*), max(time) from {} where {} and (state like 'Waiting for % lock' or state = '{}' or id in \
              (select trx_mysql_thread_id from information_schema.innodb_trx where trx_state = 'LOCK WAIT'))",
             self.info().process_list,
-            super::activity::LISTED
+            super::activity::LISTED,
+            super::activity::FLUSH_WAIT
         );
         let row = session.row(ACTION, &query).await?;
         Ok(row.and_then(|row| column(&row, 0).zip(column(&row, 1).map(Duration::from_secs))))

@@ -27,6 +27,13 @@ const SESSIONS: &str = "select count(*), current_setting('max_connections')::int
         wait_event_type = 'Lock' and wait_event in ('relation', 'tuple', 'transactionid', 'object') waits \
         from pg_stat_activity where backend_type = 'client backend') a";
 
+/// The sessions of each role and each database that has a `CONNECTION LIMIT`.
+const OWN_LIMITS: &str = "with a as (select usesysid, datid from pg_stat_activity where backend_type = 'client backend') \
+    select 'the role ' || rolname, count(*), rolconnlimit::int8 from a join pg_roles r on r.oid = usesysid \
+        where rolconnlimit > 0 and not rolsuper group by 1, 3 union all \
+    select 'the database ' || datname, count(*), datconnlimit::int8 from a join pg_database d on d.oid = datid \
+        where datconnlimit > 0 group by 1, 3";
+
 /// On a primary: the oldest IDs, with their databases. Ages up to the settings for freezing are intended. The
 /// members of multixacts have 32 bits before version 19, and 52,352 of them fit into a file.
 const AGES: &str = "select * from ( \
@@ -100,6 +107,9 @@ pub(super) async fn add_to(measured: &mut Measurements, client: &Client) -> Resu
             count(&row, 1),
         ));
         measured.lock_waits = duration(&row, 3).map(|longest| (count(&row, 2), longest));
+    }
+    for row in rows(OWN_LIMITS).await? {
+        measured.supplies.extend(Supply::of_own_limit(&text(&row, 0), count(&row, 1), count(&row, 2)));
     }
     for row in rows(AGES).await? {
         let limit = number(&row, 2).unwrap_or(STOP_AGE);

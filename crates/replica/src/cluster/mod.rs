@@ -77,6 +77,7 @@ impl ClusterLink {
             name: config.node.clone(),
             series: descriptor.series.clone(),
             address: SocketAddr::new(ip, config.ports.peer),
+            client_port: Some(config.ports.reader),
             certificate: acceptor.certificate().to_owned(),
             state: ReplicaState::Starting,
             position: None,

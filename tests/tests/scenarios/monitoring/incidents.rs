@@ -5,7 +5,10 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use trine_tests::cluster::TestDatabase;
 use trine_tests::mariadb::NodeSession;
-use trine_tests::{Cluster, Options, Scenario, chain, scenario, wait_for};
+use trine_tests::redis::{RedisReply, RedisSession};
+use trine_tests::sql::SecretsFile;
+use trine_tests::volume::redis_scenario;
+use trine_tests::{Cluster, Options, Scenario, chain, on_both, scenario, scenario_on, wait_for};
 
 use crate::sessions::client::{Session, WRITER};
 use crate::sessions::drivers::is_postgres;
@@ -14,7 +17,7 @@ use crate::sessions::{COUNT, create_tables};
 const SOON: Duration = Duration::from_secs(150);
 
 /// Waits until the text of `trine status` has all these words, and returns it in one line.
-pub(super) fn wait_said(cluster: &Cluster, words: &[&str]) -> Result<String> {
+pub(crate) fn wait_said(cluster: &Cluster, words: &[&str]) -> Result<String> {
     wait_for(&format!("the status to say {words:?}"), SOON, || {
         let status = cluster.trine_ok(&["status"])?;
         let said = status.split_whitespace().collect::<Vec<_>>().join(" ");
@@ -106,6 +109,131 @@ fn a_migration_blocks_its_table(s: &Scenario) -> Result<()> {
     waiter.wait_more("the update").map(drop)
 }
 
+fn a_dump_holds_the_read_lock(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    let dump = NodeSession::of(cluster, &cluster.primary()?)?;
+    if cluster.test_database() == TestDatabase::Mariadb {
+        // This is what the probes meet during a copy for another node.
+        dump.rows("do get_lock('trine backup', 0); backup stage start; backup stage block_ddl")?;
+        std::thread::sleep(Duration::from_secs(15));
+        ensure!(commit(cluster).is_ok() && cluster.status()?.health == "healthy");
+        dump.rows("backup stage end; do release_all_locks()")?;
+    }
+    dump.rows("flush tables with read lock")?;
+    // Nobody else waits for the lock.
+    wait_said(cluster, &["unavailable", "Clients can't write.", "a session holds the global read lock"])?;
+    let writer = Session::open(cluster, "n1", WRITER)?.repeat(COUNT.to_owned());
+    let holders = dump.rows(
+        "select processlist_id from performance_schema.metadata_locks join performance_schema.threads on \
+         thread_id = owner_thread_id where object_type in ('BACKUP', 'GLOBAL') and lock_status = 'GRANTED'",
+    )?;
+    cluster.trine_ok(&["top", "--end", &format!("{}/{}", cluster.primary()?, holders[0][0])])?;
+    writer.wait_more("a commit").map(drop)
+}
+
+/// MariaDB lets these statements pass.
+fn a_flush_waits_for_a_report(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    let mut report = Session::open(cluster, "n1", WRITER)?;
+    let head = format!("{}/{}", cluster.primary()?, report.run("select connection_id()")?);
+    let _report = report.repeat("select sleep(600) from counter".to_owned());
+    wait_for("the report", SOON, || Ok(cluster.trine_ok(&["top"])?.contains("sleep(600)").then_some(())))?;
+    ensure!(as_superuser(cluster, "set lock_wait_timeout = 1; flush local tables").is_err());
+    let one = Session::open(cluster, "n1", WRITER)?.repeat(COUNT.to_owned());
+    let _other = Session::open(cluster, "n2", WRITER)?.repeat(COUNT.to_owned());
+    wait_said(cluster, &["Some clients wait.", &format!("behind the session {head} ")])?;
+    cluster.trine_ok(&["top", "--end", &head])?;
+    one.wait_more("a commit").map(drop)
+}
+
+fn an_account_reaches_its_limit(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    let password = SecretsFile::read(&cluster.node("n1").dir)?.app_password;
+    let (create, alter) = match is_postgres(cluster) {
+        true => (
+            format!("create role shop login password '{password}' in role app"),
+            "alter role shop connection limit",
+        ),
+        false => (
+            format!("create user shop identified by '{password}'; grant select on app.* to shop"),
+            "alter user shop with max_user_connections",
+        ),
+    };
+    as_superuser(cluster, &create)?;
+    as_superuser(cluster, &format!("{alter} 10"))?;
+    let open = || Session::open_as(cluster, "shop", "n1", WRITER);
+    let _pool = (0..10).map(|_| open()).collect::<Result<Vec<_>>>()?;
+    ensure!(open().is_err());
+    wait_said(cluster, &["A limit is nearly reached", " shop: 100 % used, 0 of 10 left"])?;
+    as_superuser(cluster, &format!("{alter} 20"))?;
+    open().map(drop)
+}
+
+fn a_prepared_transaction_is_forgotten(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    Session::open(cluster, "n1", WRITER)?.run("begin; lock table counter; prepare transaction 'orphan'")?;
+    let one = Session::open(cluster, "n1", WRITER)?.repeat(COUNT.to_owned());
+    let _other = Session::open(cluster, "n2", WRITER)?.repeat(COUNT.to_owned());
+    wait_said(cluster, &["Some clients wait.", "behind a prepared transaction"])?;
+    cluster.sql(&cluster.primary()?, "app")?.rows("rollback prepared 'orphan'")?;
+    one.wait_more("a commit").map(drop)
+}
+
+fn a_rule_locks_the_application_out(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    cluster.trine_ok(&["set", "--yes", "engine.hba=['host app app 192.0.2.0/24 scram-sha-256']"])?;
+    wait_for("the alarm", SOON, || {
+        ensure!(commit(cluster).is_err());
+        let status = cluster.trine_ok(&["status"])?;
+        Ok((status.contains("Logins are refused") && status.contains("login rules")).then_some(()))
+    })?;
+    ensure!(cluster.trine_ok(&["logs", "--agent", "--grep", "refused"])?.contains("pg_hba.conf"));
+    cluster.trine_ok(&["unset", "--yes", "engine.hba"])?;
+    commit(cluster).map(drop)
+}
+
+#[test]
+fn postgres_refuses_or_blocks_some_clients() {
+    scenario("refusals", &Options::network().set("engine.parameters.max_prepared_transactions=5"), |s| {
+        create_tables(&s.cluster)?;
+        chain!(s: an_account_reaches_its_limit, a_prepared_transaction_is_forgotten, a_rule_locks_the_application_out)
+    });
+}
+
+#[test]
+fn the_certificate_of_the_endpoints_has_expired() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    let issue = |days: &str| {
+        let script = "chmod 755 .; [ -e key ] || openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out key
+            openssl x509 -new -key key -subj /CN=db -days $0 -extfile /dev/stdin -out new <<<subjectAltName=DNS:db
+            mv new cert";
+        trine_tests::namespace::run(
+            std::process::Command::new("bash").args(["-ec", script, days]).current_dir(&folder),
+        )
+    };
+    issue("90")?;
+    let file = |name| format!("endpoint.{name}_file={:?}", folder.path().join(name));
+    scenario("old-certificate", &Options::local().set(&file("cert")).set(&file("key")), |s| {
+        issue("0")?;
+        wait_said(&s.cluster, &["degraded", "A certificate expires soon", "endpoint.cert_file has expired"])?;
+        issue("90")?;
+        s.cluster.wait_healthy().map(drop)
+    });
+    Ok(())
+}
+
+fn prepared_statements_leak(s: &Scenario) -> Result<()> {
+    let cluster = &s.cluster;
+    let allow =
+        |n| cluster.trine_ok(&["set", "--yes", &format!("engine.parameters.max_prepared_stmt_count={n}")]);
+    allow(50)?;
+    let mut session = Session::open(cluster, "n1", WRITER)?;
+    ensure!((0..51).any(|n| session.run(&format!("prepare s{n} from 'select 1'")).is_err()));
+    wait_said(cluster, &["A limit is nearly reached", "prepared statements: 100 % used"])?;
+    allow(1000)?;
+    session.run("prepare one_more from 'select 1'").map(drop)
+}
+
 fn app_is_locked_out(s: &Scenario) -> Result<()> {
     let [lock, unlock] = match is_postgres(&s.cluster) {
         true => ["alter role app nologin", "alter role app login"],
@@ -140,7 +268,46 @@ fn incidents(database: TestDatabase, name: &str) {
         done?;
         // Nobody has run `trine doctor` for this.
         wait_said(&s.cluster, &["A sequence is running out", "93 % used"])?;
+        Session::open(&s.cluster, "n1", WRITER)?.run(match is_postgres(&s.cluster) {
+            true => "alter table orders alter id type bigint",
+            false => "alter table orders modify id bigint auto_increment",
+        })?;
+        s.cluster.trine(&["doctor"])?;
+        wait_for("the end of the alarm", Duration::from_secs(45), || {
+            Ok((!s.cluster.trine_ok(&["status"])?.contains("93 % used")).then_some(()))
+        })?;
         app_is_locked_out(s).context("app_is_locked_out")
+    });
+}
+
+fn locks_and_leaks(database: TestDatabase) {
+    scenario_on(database, "leaks", Options::network(), |s| {
+        create_tables(&s.cluster)?;
+        if database == TestDatabase::Mysql {
+            a_flush_waits_for_a_report(s)?;
+        }
+        chain!(s: prepared_statements_leak, an_account_reaches_its_limit, a_dump_holds_the_read_lock)
+    });
+}
+
+on_both!(locks_and_leaks);
+
+#[test]
+fn redis_is_out_of_memory() {
+    redis_scenario("v-incidents", Options::local(), |s| {
+        let request = |command: &'static [&'static str]| {
+            s.cluster
+                .as_client(async move |dsn| RedisSession::connect(&dsn, SOON).await?.request(command).await)
+        };
+        let epoch = s.cluster.wait_healthy()?.epoch;
+        request(&["CONFIG", "SET", "maxmemory", "1"])?;
+        ensure!(request(&["SET", "a", "1"]).is_err());
+        wait_said(&s.cluster, &["unavailable", "Clients can't write.", "OOM command not allowed"])?;
+        ensure!(s.cluster.status()?.epoch == epoch, "a failover can't help");
+        request(&["CONFIG", "SET", "maxmemory", "0"])?;
+        s.cluster.wait_healthy()?;
+        ensure!(request(&["DBSIZE"])? == RedisReply::Integer(0), "the probes have stored something");
+        Ok(())
     });
 }
 

@@ -5,6 +5,7 @@ mod availability;
 mod doctor;
 mod full_disks;
 mod incidents;
+mod memory;
 mod notifications;
 mod prometheus;
 mod wraparound;

@@ -73,6 +73,12 @@ fn databases_restart_in_turn(s: &Scenario) -> Result<()> {
         "{after:?}, then {last:?}"
     );
 
+    // Two standbys come before the primary.
+    let order = cluster.api_command(&["restart", "--all"])?.stderr(Stdio::piped()).spawn()?;
+    wait_until("the cancellation", LONG, || cluster.trine_ok(&["cancel"]).map(|_| true))?;
+    let said = String::from_utf8(order.wait_with_output()?.stderr)?;
+    ensure!(said.contains("has not restarted") && cluster.wait_healthy()?.epoch == epoch + 1, "{said}");
+
     // The gate keeps the last standby.
     let [_, standby, lost] = in_turn(cluster)?;
     cluster.kill_node(lost)?;

@@ -107,6 +107,8 @@ fn replicas_serve_the_reader_endpoint_and_are_scaled_without_errors() -> Result<
         wait_restorable(cluster)?;
         cluster.trine_ok(&["local", "scale", "1"])?;
         see_on_replica(cluster, "a")?;
+        let endpoint = replicas(cluster)?[0]["endpoint"].as_str().context("no endpoint")?.to_owned();
+        ensure!(read(cluster, &reader_at(cluster, "n1")?.replace("127.0.0.1:6433", &endpoint))?.0 == "r1");
         strangers_are_refused(cluster)?;
 
         // The restarted agent knows no replica at first.
@@ -133,6 +135,12 @@ fn replicas_serve_the_reader_endpoint_and_are_scaled_without_errors() -> Result<
                 cluster.wait_status("the loss of r1 to show", LONG, |status| {
                     status.health == "degraded" && status.more["replicas"][0]["state"] == "stale"
                 })?;
+                let is_alarm = || Ok(cluster.trine_ok(&["status"])?.contains("A read replica is lost"));
+                wait_until("the alarm of the lost replica", LONG, is_alarm)?;
+                wait_until("its acknowledgement", LONG, || {
+                    cluster.trine_ok(&["alarms", "acknowledge", "replica-lost"]).map(|_| true)
+                })?;
+                wait_until("the end of the alarm", LONG, || Ok(!is_alarm()?))?;
                 cluster.trine_ok(&["local", "scale", "0"])?;
                 scale_out_and_in(cluster, &uri, &served_by)
             };

@@ -104,17 +104,19 @@ fn of_troubles(status: &Status, is_down: bool) -> Option<Judgement> {
 /// Judges a cluster that takes writes, and has no trouble.
 fn of_rest(status: &Status) -> Judgement {
     let nodes = || status.nodes.iter();
-    let has_warnings = nodes().any(|node| node.resources.as_ref().is_some_and(|r| r.warnings > Some(0)));
+    let warnings = || nodes().filter_map(|node| Some(node.resources.as_ref()?.warnings));
     let (tone, what, todo) = if let Some(node) = nodes().find(|node| node.state != NodeState::Running) {
         return (Tone::Busy, format!("{} is {}.", node.name, node.state), WAIT.to_owned());
     } else if status.health != Health::Healthy {
         (Tone::Busy, "The cluster is not healthy yet.", WAIT)
     } else if status.caution.is_some() {
         (Tone::Busy, "The cluster is cautious.", "This ends by itself, or with `trine resume`.")
-    } else if has_warnings {
+    } else if warnings().any(|count| count > Some(0)) {
         (Tone::Warn, "The last examination has warnings.", "Run `trine doctor`.")
     } else if status.store.as_ref().is_none_or(|store| store.last_backup_ms.is_none()) {
         (Tone::Unknown, "No backup is known.", "Standbys do not bring back deleted data, but a store does.")
+    } else if warnings().any(|count| count.is_none()) {
+        (Tone::Unknown, "Not all nodes were examined yet.", "Wait a minute, or run `trine doctor`.")
     } else {
         (Tone::Good, "All is well.", "There is nothing to do.")
     };

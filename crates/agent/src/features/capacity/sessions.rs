@@ -62,6 +62,9 @@ fn largest_program(activity: &DatabaseActivity) -> Option<String> {
 /// The oldest session that blocks another one, and waits for none. Its statement is left out, because viewers
 /// read alarms.
 fn head_of_chain(me: &NodeName, activity: &DatabaseActivity) -> Option<String> {
+    if activity.sessions.iter().any(|session| session.blocked_by.contains(&DatabaseSession::PREPARED)) {
+        return Some(", behind a prepared transaction that nobody has committed or rolled back".to_owned());
+    }
     let head =
         activity.sessions.iter().find(|session| session.blocked_by.is_empty() && activity.blocks(session))?;
     Some(format!(", behind the session {me}/{} of {}, which is {}", head.id, program(head), head.state))

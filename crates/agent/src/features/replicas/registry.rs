@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -91,6 +92,7 @@ impl Registration {
         ReplicaStatus {
             name: report.name.clone(),
             address: report.address.to_string(),
+            endpoint: report.client_port.map(|port| SocketAddr::new(report.address.ip(), port).to_string()),
             state,
             position: report.position.clone(),
             staleness_seconds: staleness,

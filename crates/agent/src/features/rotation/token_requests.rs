@@ -144,17 +144,18 @@ pub(crate) async fn await_revision(consensus: &dyn Consensus, revision: u64) -> 
     timeout(APPLY_TIMEOUT, applied).await.is_ok_and(|state| state.is_ok())
 }
 
-/// The tokens that expire within a week. One that was made for less than two weeks is meant to.
-pub(crate) fn token_finding(node: &Core) -> Option<trine_engine_core::Finding> {
+/// Names a token that expires within a week. One that was made for less than two weeks is meant to.
+fn expiry(token: &TokenView, now_ms: u64) -> Option<String> {
     const WEEK_MS: u64 = 7 * 86_400_000;
+    let end_ms = token.expires_ms.filter(|end| end.saturating_sub(token.created_ms) >= 2 * WEEK_MS)?;
+    let left_ms = end_ms.checked_sub(now_ms).filter(|left| *left < WEEK_MS)?;
+    Some(format!("{} (in {} h)", token.name, left_ms / 3_600_000))
+}
+
+pub(crate) fn token_finding(node: &Core) -> Option<trine_engine_core::Finding> {
     let (state, now_ms) = (node.state(), node.clock.wall_ms());
-    let tokens =
-        trine_api::TokenRecord::all_of(&state.specification.records).into_iter().map(|token| token.view);
-    let expiring = tokens.filter_map(|token| {
-        let end_ms = token.expires_ms.filter(|end| end.saturating_sub(token.created_ms) >= 2 * WEEK_MS)?;
-        let left_ms = end_ms.checked_sub(now_ms).filter(|left| *left < WEEK_MS)?;
-        Some(format!("{} (in {} h)", token.name, left_ms / 3_600_000))
-    });
+    let tokens = TokenRecord::all_of(&state.specification.records);
+    let expiring = tokens.iter().filter_map(|token| expiry(&token.view, now_ms));
     trine_engine_core::Finding::urgent(
         "an API token expires",
         expiring.filter(|_| state.primary() == Some(node.me())).collect(),
@@ -172,6 +173,15 @@ mod tests {
     fn create(name: &str, expires_s: u64) -> TokenRequest {
         let (name, expires_s) = (name.to_owned(), Some(expires_s));
         TokenRequest::Create { name, role: TokenRole::Viewer, expires_s, dry_run: false }
+    }
+
+    #[test]
+    fn a_lasting_token_is_announced_in_its_last_week() {
+        let on_day = |day: u64, life: u64| {
+            expiry(&plan(&[], &create("ci", life * 86_400), 0).unwrap().1.view, day * 86_400_000)
+        };
+        assert_eq!(on_day(24, 30).unwrap(), "ci (in 144 h)");
+        assert_eq!([on_day(23, 30), on_day(31, 30), on_day(9, 10)], [None, None, None]);
     }
 
     #[test]

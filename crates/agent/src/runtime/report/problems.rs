@@ -199,9 +199,15 @@ pub(super) fn all_problems(node: &Node, seen: &Inspection, reconciler: &Reconcil
     all.extend(node.operations.borrow().problems());
     // The first cause in the store explains the others.
     all.extend(node.problems.of(ProblemSource::is_store).into_iter().take(1));
-    all.extend(
-        node.problems.of(|source| matches!(source, ProblemSource::ClientTls | ProblemSource::Kind(_))),
-    );
+    all.extend(node.problems.of(|source| {
+        matches!(
+            source,
+            ProblemSource::ClientTls | ProblemSource::ClientCertificate(_) | ProblemSource::Kind(_)
+        )
+    }));
+    if all.iter().all(|problem| problem.kind != AlarmKind::Memory) {
+        all.extend(node.problems.of(|source| source == ProblemSource::MemoryKill));
+    }
     all.extend(node.settings.files.problems());
     all.extend(node.disks.waiting_nodes(node.clock.now()));
     all.extend(notifications::overdue_problem(&node.notifications));

@@ -66,7 +66,7 @@ export function Replicas({ known: { replicas = [], autoscaling } }: { known: Sta
                         "Connections",
                         "CPU",
                         "Weight",
-                        "Peer address",
+                        "Endpoint",
                         "Started by",
                     ]}
                     rows={replicas.map((replica) => {
@@ -82,7 +82,7 @@ export function Replicas({ known: { replicas = [], autoscaling } }: { known: Sta
                             String(replica.connections),
                             cpu === null ? "" : `${Math.round(cpu)} %`,
                             replica.weight.toFixed(2),
-                            replica.address,
+                            replica.endpoint ?? "",
                             replica.managed ? "autoscaling" : "a person",
                         ];
                     })}

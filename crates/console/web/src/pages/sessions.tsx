@@ -111,7 +111,9 @@ function SessionTable({ all }: { all: Row[] }) {
                             {row.state} for {duration(row.seconds * 1000)}
                             {row.blocks > 0 && <strong>, blocks {count(row.blocks, "session")}</strong>}
                         </>,
-                        row.blocked_by.map((id) => `${row.node}/${id}`).join(", ") || row.wait,
+                        row.blocked_by
+                            .map((id) => (id === 0 ? "a prepared transaction" : `${row.node}/${id}`))
+                            .join(", ") || row.wait,
                         row.statement && <code class="statement">{row.statement}</code>,
                         <div class="row">
                             {row.state === "active" && (
