@@ -72,8 +72,8 @@ impl MysqlProbe {
         session.query_drop("set session lock_wait_timeout = 1").await?;
         let read_only = |why: &str| ProbeAnswer::ReadOnly(why.to_owned());
         let is_locked = self.dialect == Dialect::MariaDb
-            && matches!(session.query_drop(LOCK).await, Err(Error::Server(e)) if e.code == LOCKED)
-            && session.query_first(format!("select is_free_lock({BACKUP_MARK})")).await? == Some(true);
+            && session.query_first(format!("select is_free_lock({BACKUP_MARK})")).await? == Some(true)
+            && matches!(session.query_drop(LOCK).await, Err(Error::Server(e)) if e.code == LOCKED);
         let answer = match session.query_drop(WRITE).await {
             _ if is_locked => read_only("a session holds the global read lock, or a backup lock"),
             Err(Error::Server(e)) if e.code == READ_ONLY => read_only("read_only is on"),
