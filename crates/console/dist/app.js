@@ -106,13 +106,13 @@ meant it. Find out who, and then run the statement in \`trine sql\`:
 | \`default_transaction_read_only\` | \`alter database app reset default_transaction_read_only\`, or the same with \`alter role app\` or \`alter system\` |
 | \`read_only\` | \`set global read_only = off\` |
 | \`transaction_read_only\` | \`set global transaction read write\` |
-| the global read lock, or a backup lock | the query below names the session. End it with \`trine top --end NODE/ID\`. If it still waits for a table flush, end the statement that \`trine top\` shows as its blocker instead |
+| the global read lock, or a backup lock | \`kill ID\`, with the session that the query below names. If clients then wait for a table flush, also end the statement that \`trine top\` shows as their blocker |
 
     select processlist_id from performance_schema.metadata_locks join performance_schema.threads
       on thread_id = owner_thread_id where object_type in ('BACKUP', 'GLOBAL') and lock_status = 'GRANTED';
 
-On MariaDB, \`backup stage block_ddl\` raises this alarm too, although only DDL waits. Run such tools on a
-standby.
+On MariaDB, a backup tool of your own raises this alarm already with \`backup stage block_ddl\`, although only
+DDL waits. Run it on a standby.
 
 ### probe-refused
 
@@ -236,7 +236,8 @@ If the kernel has already killed the database, the alarm names the statement, an
 On MariaDB or MySQL, a program prepares statements and does not close them. Restart it, or raise
 \`engine.parameters.max_prepared_stmt_count\`. If the message names the agent's open files, raise \`LimitNOFILE\`
 in its unit. If it names the connections of an account or a database, shrink the pool, or raise that
-\`CONNECTION LIMIT\` or \`MAX_USER_CONNECTIONS\`. Such limits below 10 are not watched.
+\`CONNECTION LIMIT\` or \`MAX_USER_CONNECTIONS\`. Limits below 10 are not watched, nor are users with several
+hosts.
 
 ### disk-missing
 
@@ -372,9 +373,9 @@ An age up to \`autovacuum_freeze_max_age\` raises no alarm.
 
 A sequence or an \`AUTO_INCREMENT\` column has used most of its values, and inserts fail at the last one. Change
 the column to \`bigint\`; on PostgreSQL, also run \`alter sequence … as bigint\`. This rewrites the table, so plan
-for it. Sequences that cycle or descend, and ranges smaller than \`smallint\`, are not checked. The message names
-the fullest one. Sequences are read every few minutes, and \`trine doctor\` reads them again while this alarm
-lasts.
+for it. Sequences that cycle or descend, and ranges smaller than \`smallint\`, are not checked. The message
+names the fullest one. Sequences are read every few minutes, and \`trine doctor\` reads them again while this
+alarm lasts.
 
 ### connections
 
@@ -389,9 +390,9 @@ If you need them all, raise \`engine.parameters.max_connections\`, or the limit 
 *Warning after 30 s.*
 
 For at least 20 s, the node has refused logins again and again because of [the login rules](logins.md). The
-message names the latest client, and \`trine logs NODE --agent\` has the reasons. If the client is yours, correct it,
-or change \`engine.hba\` or its account. Otherwise block it with a firewall. Wrong passwords do not count: they
-are in \`trine logs\`.
+message names the latest client, and \`trine logs NODE --agent\` has the reasons. If the client is yours,
+correct it, or change \`engine.hba\` or its account. Otherwise block it with a firewall. Wrong passwords do not
+count: they are in \`trine logs\`.
 
 ### blocked-sessions
 

@@ -73,8 +73,10 @@ impl FakeCluster {
             | Request::AcceptDataLoss { node: to, .. } => {
                 status.epoch += 1;
                 status.primary = Some(to.unwrap_or_else(|| "n2".parse().unwrap()));
-                let epoch = status.epoch;
-                status.nodes.iter_mut().for_each(|n| n.data_epoch = Some(epoch));
+                for node in &mut status.nodes {
+                    node.data_epoch = Some(status.epoch);
+                    node.writable = status.primary.as_ref() == Some(&node.name);
+                }
             }
             Request::Verify => {
                 let seen = self.seen.clone();

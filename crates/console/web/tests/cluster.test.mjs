@@ -506,14 +506,7 @@ test("an idle session that blocks another one is shown, and ended after a questi
     await page.keyboard.press("Escape");
     assert.equal(await waiting.count(), 1);
 
-    // The overview names a queue of several sessions, and its head.
-    connect(t, uri, "second", "begin; select pg_advisory_xact_lock(86); commit;");
-    await visit(page, "overview");
-    await headline(page, /^Some clients wait\./);
-    await page.getByText(/behind the session n\d\/\d+ of the program holder/).waitFor();
-    await visit(page, "sessions");
-
-    await page.getByRole("row", { name: /holder.*idle for.*blocks 2 sessions/ }).getByText("End …").click();
+    await page.getByRole("row", { name: /holder.*idle for.*blocks 1 session/ }).getByText("End …").click();
     await panelOf(page).getByRole("button", { name: /^End the session/ }).click();
     await closeAfter(page, "The session is ended.");
     await isServed;
@@ -521,6 +514,16 @@ test("an idle session that blocks another one is shown, and ended after a questi
     await page.getByText(/n\d uses \d+ of \d+ connections/).waitFor();
     await page.getByRole("row", { name: /^leak as app on n\d 3 3$/ }).getByRole("link").click();
     await page.getByRole("row", { name: /leak.*idle for/ }).nth(2).waitFor();
+});
+
+test("the overview names the session at the head of a queue", async (t) => {
+    const { page } = await openPrimary(t);
+    const uri = await writerUri();
+    const { stdout } = connect(t, uri, "holder", "create table queue (); begin; lock queue;");
+    for await (const text of stdout.iterator({ destroyOnReturn: false })) if (/LOCK/.test(text)) break;
+    for (let i = 0; i < 2; i++) connect(t, uri, "victim", "select from queue;");
+    await headline(page, /^Some clients wait\./);
+    await page.getByText(/behind the session n\d\/\d+ of the program holder/).waitFor();
 });
 
 test("the overview names the program that has taken all connections", async (t) => {

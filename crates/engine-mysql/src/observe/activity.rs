@@ -14,7 +14,7 @@ const ACTION: &str = "list its sessions";
 pub(super) const LISTED: &str =
     "user not in ('trine', 'trine_replication', 'system user', 'event_scheduler')";
 
-/// The state of a session that waits until older statements have closed a table that `FLUSH TABLES` has marked.
+/// The state of a session that waits until older statements have closed a flushed table.
 pub(super) const FLUSH_WAIT: &str = "Waiting for table flush";
 
 /// Each session that waits for the definition of a table, with each session that uses this table.

@@ -57,7 +57,8 @@ impl Mysql {
         session: &mut MysqlSession,
     ) -> Result<Option<(u64, Duration)>, EngineError> {
         let query = format!(
-            "select count(*), max(time) from {} where {} and (state like 'Waiting for % lock' or state = '{}' or id in \
+            "select count(*), max(time) from {} where {} and (state like 'Waiting for % lock' \
+             or state = '{}' or id in \
              (select trx_mysql_thread_id from information_schema.innodb_trx where trx_state = 'LOCK WAIT'))",
             self.info().process_list,
             super::activity::LISTED,

@@ -28,11 +28,12 @@ const SESSIONS: &str = "select count(*), current_setting('max_connections')::int
         from pg_stat_activity where backend_type = 'client backend') a";
 
 /// The sessions of each role and each database that has a `CONNECTION LIMIT`.
-const OWN_LIMITS: &str = "with a as (select usesysid, datid from pg_stat_activity where backend_type = 'client backend') \
+const OWN_LIMITS: &str = "with a as (select usesysid, datid from pg_stat_activity \
+        where backend_type = 'client backend') \
     select 'the role ' || rolname, count(*), rolconnlimit::int8 from a join pg_roles r on r.oid = usesysid \
         where rolconnlimit > 0 and not rolsuper group by 1, 3 union all \
-    select 'the database ' || datname, count(*), datconnlimit::int8 from a join pg_database d on d.oid = datid \
-        where datconnlimit > 0 group by 1, 3";
+    select 'the database ' || datname, count(*), datconnlimit::int8 from a \
+        join pg_database d on d.oid = datid where datconnlimit > 0 group by 1, 3";
 
 /// On a primary: the oldest IDs, with their databases. Ages up to the settings for freezing are intended. The
 /// members of multixacts have 32 bits before version 19, and 52,352 of them fit into a file.

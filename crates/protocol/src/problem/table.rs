@@ -91,7 +91,8 @@ table! {
         "The message quotes the error that a new client gets. If another alarm names its cause, follow that \
          one."
     ReadOnly "read-only" Cluster Critical 5 degrades: "The primary is read-only"
-        "Find out who has made it read-only, and why. Then undo the setting or end the lock that the message names."
+        "Find out who has made it read-only, and why. Then undo the setting or end the lock that the \
+         message names."
     ProbeRefused "probe-refused" Cluster Warning 60 degrades: "The probes are refused"
         "Fix what the message quotes. If the password of app was changed, run `trine rotate password app`."
     AgentUnreachable "agent-unreachable" Node Warning 60 degrades: "A node is unreachable"

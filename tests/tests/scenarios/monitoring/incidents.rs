@@ -127,7 +127,7 @@ fn a_dump_holds_the_read_lock(s: &Scenario) -> Result<()> {
         "select processlist_id from performance_schema.metadata_locks join performance_schema.threads on \
          thread_id = owner_thread_id where object_type in ('BACKUP', 'GLOBAL') and lock_status = 'GRANTED'",
     )?;
-    cluster.trine_ok(&["top", "--end", &format!("{}/{}", cluster.primary()?, holders[0][0])])?;
+    as_superuser(cluster, &format!("kill {}", holders[0][0]))?;
     writer.wait_more("a commit").map(drop)
 }
 
@@ -196,7 +196,8 @@ fn a_rule_locks_the_application_out(s: &Scenario) -> Result<()> {
 fn postgres_refuses_or_blocks_some_clients() {
     scenario("refusals", &Options::network().set("engine.parameters.max_prepared_transactions=5"), |s| {
         create_tables(&s.cluster)?;
-        chain!(s: an_account_reaches_its_limit, a_prepared_transaction_is_forgotten, a_rule_locks_the_application_out)
+        chain!(s: an_account_reaches_its_limit, a_prepared_transaction_is_forgotten,
+            a_rule_locks_the_application_out)
     });
 }
 
@@ -204,8 +205,9 @@ fn postgres_refuses_or_blocks_some_clients() {
 fn the_certificate_of_the_endpoints_has_expired() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let issue = |days: &str| {
-        let script = "chmod 755 .; [ -e key ] || openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out key
-            openssl x509 -new -key key -subj /CN=db -days $0 -extfile /dev/stdin -out new <<<subjectAltName=DNS:db
+        let script = "chmod 755 .
+            [ -e key ] || openssl genpkey -algorithm ec -pkeyopt ec_paramgen_curve:P-256 -out key
+            openssl x509 -new -key key -subj /CN=db -days $0 -extfile <(echo subjectAltName=DNS:db) -out new
             mv new cert";
         trine_tests::namespace::run(
             std::process::Command::new("bash").args(["-ec", script, days]).current_dir(&folder),
