@@ -52,7 +52,7 @@ pub use hung_threads::wait_until_hung;
 pub use killed_process::free_memory_of_killed;
 pub use local_stream::LocalStream;
 pub use log_rotation::{MAX_LOG_SIZE, bytes_added, rotate_log, rotate_open_log};
-pub use machine_size::{MachineSize, largest_process, memory_in_use};
+pub use machine_size::{MachineSize, cpu_limit, largest_process, memory_in_use};
 pub use missing_file::if_found;
 pub use monitored_stream::MonitoredStream;
 pub use mount_table::{MountEntry, mount_table};

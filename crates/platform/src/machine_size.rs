@@ -35,7 +35,7 @@ impl MachineSize {
         let machine = rustix::system::sysinfo();
         let total = u128::from(machine.totalram) * u128::from(machine.mem_unit);
         let total = u64::try_from(total).unwrap_or(u64::MAX);
-        let limit = own_memory_limit().filter(|(limit, _)| *limit < total);
+        let limit = own_limit(&MEMORY).filter(|(limit, _)| *limit < total);
         let limit = limit.and_then(|(limit, group)| Some((limit, group.metadata().ok()?.ino())));
         let (memory, group) = limit.unwrap_or((total, 0));
         let id = format!("{} {group}", text("/proc/sys/kernel/random/boot_id").trim());
@@ -65,7 +65,7 @@ pub fn memory_in_use() -> Option<(u64, u64)> {
     };
     let cache = of_arc("size ").unwrap_or(0).saturating_sub(of_arc("c_min ").unwrap_or(0));
     let machine = (total.saturating_sub((field(&info, "MemAvailable:")? << 10) + cache), total);
-    let group = own_memory_limit().filter(|(limit, _)| *limit <= total).and_then(|(limit, group)| {
+    let group = own_limit(&MEMORY).filter(|(limit, _)| *limit <= total).and_then(|(limit, group)| {
         let files = ["memory.current", "memory.usage_in_bytes"];
         let charged = files.into_iter().find_map(|file| field(&text(group.join(file)), ""))?;
         let counts = text(group.join("memory.stat"));
@@ -94,30 +94,48 @@ fn text(path: impl AsRef<Path>) -> String {
     fs::read_to_string(path).unwrap_or_default()
 }
 
-fn own_memory_limit() -> Option<(u64, PathBuf)> {
+/// The CPU limit of this process's control group, in millicores. Blocks.
+#[must_use]
+pub fn cpu_limit() -> Option<u32> {
+    own_limit(&CPU).and_then(|(millicores, _)| millicores.try_into().ok())
+}
+
+/// A controller of control groups, and how the limit is read from the folder of a group.
+struct Controller(&'static str, fn(&Path) -> Option<u64>);
+
+const MEMORY: Controller = Controller("memory", |group| {
+    let files = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+    files.into_iter().filter_map(|file| text(group.join(file)).trim().parse().ok()).min()
+});
+
+const CPU: Controller = Controller("cpu", |group| {
+    // Version 2 has both numbers in one file.
+    let both =
+        ["cpu.max", "cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|file| text(group.join(file))).concat();
+    let mut numbers = both.split_whitespace().map(|number| number.parse::<u64>().ok());
+    numbers.next()??.saturating_mul(1000).checked_div(numbers.next()??)
+});
+
+fn own_limit(controller: &Controller) -> Option<(u64, PathBuf)> {
     let groups = text("/proc/self/cgroup");
     // `ip netns exec` mounts a /sys without the control groups.
     let mounts = ["/sys/fs/cgroup", "/proc/1/root/sys/fs/cgroup"].map(Path::new);
-    mounts.into_iter().find_map(|mount| memory_limit(mount, &groups))
+    mounts.into_iter().find_map(|mount| lowest_limit(controller, mount, &groups))
 }
 
 /// The lowest limit of a process's control group and of those above it, with the folder of the group that
 /// sets it. `groups` is the text of `/proc/PID/cgroup`. A container sees its own group at the root of
 /// `mount`.
-fn memory_limit(mount: &Path, groups: &str) -> Option<(u64, PathBuf)> {
+fn lowest_limit(Controller(name, read): &Controller, mount: &Path, groups: &str) -> Option<(u64, PathBuf)> {
     let mut limits = Vec::new();
     for (controllers, path) in groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':')) {
-        let (root, files) = match controllers {
-            "" => (mount.to_owned(), &["memory.max", "memory.high"][..]),
-            _ if controllers.split(',').any(|name| name == "memory") => {
-                (mount.join("memory"), &["memory.limit_in_bytes"][..])
-            }
+        let root = match controllers {
+            "" => mount.to_owned(),
+            _ if controllers.split(',').any(|other| other == *name) => mount.join(name),
             _ => continue,
         };
-        for group in Path::new(path.trim_start_matches('/')).ancestors().map(|path| root.join(path)) {
-            let read = |file| fs::read_to_string(group.join(file)).ok()?.trim().parse::<u64>().ok();
-            limits.extend(files.iter().filter_map(read).min().map(|limit| (limit, group.clone())));
-        }
+        let above = Path::new(path.trim_start_matches('/')).ancestors().map(|path| root.join(path));
+        limits.extend(above.filter_map(|group| Some((read(&group)?, group))));
     }
     limits.into_iter().min()
 }
@@ -135,14 +153,22 @@ mod tests {
             ("pod/db/memory.high", "3000\n"),
             ("other/memory.max", "1\n"),
             ("memory/memory.limit_in_bytes", "4000\n"),
+            ("pod/cpu.max", "50000 200000\n"),
+            ("pod/db/cpu.max", "max 100000\n"),
+            ("cpu/cpu.cfs_quota_us", "-1\n"),
+            ("cpu/cpu.cfs_period_us", "100000\n"),
+            ("cpu/other/cpu.cfs_quota_us", "150000\n"),
+            ("cpu/other/cpu.cfs_period_us", "100000\n"),
         ] {
             let path = mount.path().join(file);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, limit).unwrap();
         }
-        let limit = |groups| memory_limit(mount.path(), groups);
+        let limit = |groups| lowest_limit(&MEMORY, mount.path(), groups);
         assert_eq!(limit("0::/pod/db\n"), Some((2000, mount.path().join("pod"))));
         assert_eq!(limit("5:cpu:/other\n4:memory:/docker/1234\n").unwrap().0, 4000);
         assert_eq!(limit("0::/\n"), None);
+        let cpu = |groups| lowest_limit(&CPU, mount.path(), groups).map(|(millicores, _)| millicores);
+        assert_eq!(["0::/pod/db", "5:cpu,cpuacct:/other", "5:cpu:/"].map(cpu), [Some(250), Some(1500), None]);
     }
 }

@@ -27,6 +27,9 @@ const MAX_GROWN_LEASE: Duration = Duration::from_secs(8);
 /// so the next renewal may be three times as late as the worst one before.
 const LEASE_MARGIN: u32 = 6;
 
+/// Under a CPU limit below one core, a lease lasts until the node has had this much CPU time.
+const LEASE_CPU_TIME: Duration = Duration::from_secs(1);
+
 /// How long a late renewal keeps the lease long.
 const LATENESS_MEMORY: Duration = Duration::from_secs(10);
 
@@ -121,6 +124,8 @@ pub struct LeaseChoice {
     /// The recent delays that no later one has reached, so the worst is first.
     delays: VecDeque<(Moment, Duration)>,
     strain: Patience,
+    /// The length that the CPU limit calls for.
+    floor: Duration,
 }
 
 impl LeaseChoice {
@@ -128,6 +133,15 @@ impl LeaseChoice {
     /// delay may be many times as long. Renewals with real-time priority stay in time, and their lease short.
     pub fn set_strain(&mut self, strain: u32) {
         self.strain = Patience::times(strain);
+    }
+
+    /// Sets the primary's CPU limit, and returns whether that changes anything. The kernel stops the
+    /// heartbeat together with a database that has used up their quota, so sudden load gives no warning by
+    /// late renewals.
+    pub fn set_cpu_limit(&mut self, millicores: Option<u32>) -> bool {
+        let small = millicores.filter(|millicores| *millicores < 1000);
+        let floor = small.map_or(Duration::ZERO, |millicores| LEASE_CPU_TIME * 1000 / millicores.max(1));
+        std::mem::replace(&mut self.floor, floor) != floor
     }
 
     /// Records by how much the lease was renewed later than a heartbeat after the renewal before.
@@ -143,6 +157,9 @@ impl LeaseChoice {
             self.delays.front().map_or(Duration::ZERO, |(_, late)| self.strain.limit(*late) * LEASE_MARGIN);
         let usual = Duration::from_millis(settings.lease_ms);
         let mut lengths = (0..u32::BITS).map(|n| least.limit(usual).saturating_mul(1 << n));
-        lengths.find(|length| *length >= needed).unwrap_or(Duration::MAX).min(longest_lease(settings))
+        lengths
+            .find(|length| *length >= needed.max(self.floor))
+            .unwrap_or(Duration::MAX)
+            .min(longest_lease(settings))
     }
 }

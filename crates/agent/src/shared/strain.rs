@@ -54,6 +54,8 @@ struct Measured {
     fences: Vec<(Moment, bool)>,
     /// The strain that came with the latest renewal of a lease, if there was any.
     of_primary: Option<(NodeName, Moment, u32)>,
+    /// The CPU limit of the control group, in millicores.
+    cpu_limit: Option<u32>,
 }
 
 impl Strain {
@@ -67,6 +69,14 @@ impl Strain {
             self.measured.lock().worked = now;
         }
         self.record(now, (stretch / PROCESSOR_SLACK) as u32);
+    }
+
+    pub(crate) fn record_cpu_limit(&self, millicores: Option<u32>) {
+        self.measured.lock().cpu_limit = millicores;
+    }
+
+    pub(crate) fn cpu_limit(&self) -> Option<u32> {
+        self.measured.lock().cpu_limit
     }
 
     /// When the node last did more than an idle one.

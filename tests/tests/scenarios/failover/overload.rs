@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 use trine_tests::checks::select;
 use trine_tests::cluster::TestDatabase;
-use trine_tests::{DiskKind, Options, Scenario, now_ns, scenario};
+use trine_tests::{DiskKind, Options, Scenario, now_ns, scenario, wait_until};
 
 const CLIENTS: usize = 80;
 
@@ -22,6 +22,10 @@ fn stays_up(name: &str, database: TestDatabase, statement: &str, seconds: u64) {
         nodes.sort_by_key(|node| *node != primary);
         let limits = nodes.map(|node| cluster.starve(node, 25));
         let limits = limits.into_iter().collect::<Result<Vec<_>>>()?;
+        // A real limit is there before the agent starts.
+        wait_until("the primary to see its limit", Duration::from_secs(60), || {
+            Ok(cluster.node(&primary).agent_log().contains("the lease follows the CPU limit"))
+        })?;
         let end = now_ns() + seconds * 1_000_000_000;
         let client = || {
             while now_ns() < end {

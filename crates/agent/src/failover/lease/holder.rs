@@ -113,7 +113,13 @@ async fn renew_epoch(node: &Arc<Failover>, epoch: Epoch) {
                 }
                 let services = node.services();
                 choice.set_strain(services.get(node.me()).map_or(1, |own| own.strain));
+                let millicores = node.strain.cpu_limit();
+                let has_new_limit = choice.set_cpu_limit(millicores);
                 let wanted = choice.length(&state.settings, Patience::after_failovers(&services));
+                if has_new_limit {
+                    tracing::info!(millicores, lease = ?wanted, "the lease follows the CPU limit");
+                    longest = wanted;
+                }
                 if wanted > longest {
                     announce_growth(node, wanted, std::mem::replace(&mut longest, wanted) == usual);
                 }

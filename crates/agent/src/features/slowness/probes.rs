@@ -56,7 +56,10 @@ pub(super) async fn measure_work(node: &Context) {
     loop {
         node.ticks.wait(WORK_INTERVAL).await;
         let database = node.inspection.borrow().database_pid;
-        let usage = Blocking::Threads.run(move || Usage::read(database)).await;
+        // The limit can change while the agent runs.
+        let (usage, limit) =
+            Blocking::Threads.run(move || (Usage::read(database), trine_platform::cpu_limit())).await;
+        node.strain.record_cpu_limit(limit);
         let now = node.clock.now();
         if let Some((before, at)) = &last {
             let (work, stretch) = usage.since(before, now.since(*at));

@@ -80,6 +80,16 @@ fn strain_lengthens_only_a_lease_whose_renewals_it_delays() {
     assert_eq!(lengths, [1, 8, 1]);
 }
 
+#[test]
+fn a_cpu_limit_below_one_core_lengthens_the_lease_before_any_renewal_is_late() {
+    let lengths = [None, Some(1000), Some(500), Some(250), Some(0)].map(|millicores| {
+        let mut choice = LeaseChoice::default();
+        choice.set_cpu_limit(millicores);
+        choice.length(&ClusterSettings::default(), Patience::default()).as_secs()
+    });
+    assert_eq!(lengths, [1, 1, 2, 4, 8]);
+}
+
 /// n1 fails again and again, and so many disks are full.
 fn failures(full: usize) -> (Controller, trine_protocol::ClusterState, Vec<Change>) {
     let (mut state, mut controller, mut begun) = (open_cluster(), Controller::default(), Vec::new());
