@@ -132,6 +132,8 @@ pub(super) struct RunningState {
     pub(super) leading: Option<(Epoch, u32)>,
     /// The number of the last transaction before that epoch.
     pub(super) from: u64,
+    /// The highest number that the log has had in that epoch.
+    pub(super) reached: u64,
     /// Whether the applier stood still for a lock at the last inspection.
     pub(super) is_applier_blocked: bool,
     /// The number of the last transaction that was applied at that time.

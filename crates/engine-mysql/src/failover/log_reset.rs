@@ -30,12 +30,11 @@ impl Mysql {
         self.lacks_epoch(session, last).await
     }
 
-    /// On a primary: returns whether its log lacks transactions that it had at the promotion, or the
-    /// primary's own epoch.
+    /// On a primary: returns whether its log lacks transactions that it once had, or the primary's own
+    /// epoch.
     pub(crate) async fn is_own_log_reset(&self, session: &mut MysqlSession) -> Result<bool, EngineError> {
         let Some(epoch) = self.leading() else { return Ok(false) };
-        let from = self.running().from;
-        if self.log_end(session).await?.number < from {
+        if self.end_unless_shortened(session).await?.is_none() {
             return Ok(true);
         }
         let epochs = match self.epochs(session).await {
@@ -45,6 +44,20 @@ impl Mysql {
         };
         let begun = epochs.iter().any(|e| e.epoch == epoch.0);
         self.lacks_epoch(session, if begun { epoch.0 } else { 0 }).await
+    }
+
+    /// On a primary: returns the end of its log, unless that lies before an earlier one. A restored dump can
+    /// set the GTIDs right after a reset, to a number of this very epoch.
+    pub(crate) async fn end_unless_shortened(
+        &self,
+        session: &mut MysqlSession,
+    ) -> Result<Option<u64>, EngineError> {
+        let from = self.running().from;
+        let before = from.max(self.running().reached);
+        let end = self.log_end(session).await?.number;
+        let mut running = self.running();
+        running.reached = running.reached.max(end);
+        Ok((end >= before).then_some(end))
     }
 
     /// Returns whether the log does not reach `epoch`, which is in the data.

@@ -59,7 +59,7 @@ impl Mysql {
         {
             let mut running = self.running();
             running.leading = Some((epoch, process));
-            running.from = last.number;
+            (running.from, running.reached) = (last.number, 0);
             running.settled = false;
         }
         let sync = self.running().sync.clone().unwrap_or(trine_engine_core::SyncSetting::Wait);

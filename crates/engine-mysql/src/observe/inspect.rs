@@ -45,7 +45,7 @@ impl Mysql {
         let mut session = self.session().await?;
         let end = match role {
             Role::Standby => self.config.dialect.standby_ends(&mut session).await?.0,
-            Role::Primary => self.log_end(&mut session).await?.number,
+            Role::Primary => self.end_unless_shortened(&mut session).await?.unwrap_or(0),
         };
         self.return_session(session);
         if role == Role::Primary && log_end::epoch_of(end) != self.must_be_primary(ACTION)? {

@@ -7,7 +7,25 @@ use trine_protocol::Epoch;
 use super::node::Cluster;
 use super::on_both;
 
-on_both!(a_reset_log_is_reported_and_the_data_is_complete);
+on_both!(a_reset_log_is_reported_and_the_data_is_complete, earlier_gtids_do_not_hide_a_reset);
+
+async fn earlier_gtids_do_not_hide_a_reset(cluster: Cluster) {
+    let node = cluster.primary(cluster.config("n1")).await;
+    let mut root = node.root().await;
+    let (read, set) = if cluster.is_mysql() {
+        ("gtid_executed", "gtid_purged")
+    } else {
+        ("gtid_binlog_state", "gtid_binlog_state")
+    };
+    root.run("create table app.orders (id int primary key)").await;
+    let earlier = root.value(&format!("select @@global.{read}")).await;
+    root.run("insert into app.orders values (1)").await;
+    let is_renamed = cluster.is_mysql() && !root.value("select version()").await.starts_with("8.0.");
+    node.engine.read_offset(Role::Primary).await.unwrap();
+    root.run(if is_renamed { "reset binary logs and gtids" } else { "reset master" }).await;
+    root.run(&format!("set global {set} = '{earlier}'")).await;
+    node.engine.read_offset(Role::Primary).await.unwrap_err();
+}
 
 /// Elections rest on two facts. The seal says that the log was reset, because the position no longer shows
 /// what the copy has. And the data is complete, whether it was written before or after the reset. So a
