@@ -91,12 +91,12 @@ pub(crate) async fn failover(args: &FailoverArgs) -> CliResult {
     let led_since = OnceLock::new();
     let is_done: DonePredicate<'_> = &|s: &Status| {
         let leads = s.epoch > before.epoch && s.primary.is_some();
-        let is_final = s.writable || args.write_alone && is_survivor(s);
+        let is_final = s.has_open_primary() || args.write_alone && is_survivor(s);
         leads && (is_final || led_since.get_or_init(Instant::now).elapsed() >= WRITES_TIMEOUT)
     };
     let client = itself.as_ref().unwrap_or(&client);
     let status = wait::until_done(client, &accepted, is_done, None, timeout).await?;
-    if args.write_alone && !status.writable {
+    if args.write_alone && !status.has_open_primary() {
         return write_alone(client, &args.options).await;
     }
     print_primary(&args.options, &status)
@@ -111,7 +111,10 @@ pub(crate) fn is_survivor(status: &Status) -> bool {
 async fn write_alone(client: &Client, options: &RequestArgs) -> CliResult {
     let accepted = client.write_alone().await?;
     let timeout = Duration::from_secs(options.timeout);
-    print_primary(options, &wait::until_done(client, &accepted, &|s| s.writable, None, timeout).await?)
+    print_primary(
+        options,
+        &wait::until_done(client, &accepted, &Status::has_open_primary, None, timeout).await?,
+    )
 }
 
 fn estimate_request(node: Option<NodeName>, read_positions: bool) -> Request {

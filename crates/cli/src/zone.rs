@@ -55,7 +55,8 @@ async fn change(args: &ZoneArgs, change: Restraint) -> CliResult {
     print::note(print::inline(&accepted.message));
     let is_done = |s: &Status| {
         let primary = s.primary.as_ref().and_then(|name| s.node(name));
-        let has_left = primary.is_some_and(|node| node.zone != args.zone) && (s.writable || !before.writable);
+        let has_left = primary.is_some_and(|node| node.zone != args.zone)
+            && (s.has_open_primary() || !before.has_open_primary());
         s.last_event > before.last_event && (has_left || !s.avoided_zones.contains_key(&args.zone))
     };
     let timeout = Duration::from_secs(args.options.timeout);

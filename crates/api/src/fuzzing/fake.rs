@@ -40,7 +40,7 @@ pub fn healthy_status() -> Status {
         json!({"name": name, "zone": name, "address": "127.0.0.1", "role": role, "state": "running",
             "agent_pid": 1, "guard_pid": 2, "database_pid": pid, "database_port": 6500, "data_dir": "/d",
             "data_epoch": 4, "position": "0/4000000", "lag_bytes": 0, "lag_seconds": 0.0,
-            "sync": role == "standby"})
+            "sync": role == "standby", "writable": role == "primary"})
     };
     from_value(json!({
         "cluster": "demo", "engine": "postgres", "epoch": 4, "primary": "n1", "health": "healthy",

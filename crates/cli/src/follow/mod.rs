@@ -53,7 +53,7 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
             matches!(site.source, SiteSource::Streaming | SiteSource::Binlog)
                 && (site.stage != SiteStage::Leading || site.progress.is_none())
         };
-        status.writable && !status.site.as_ref().is_some_and(is_opening)
+        status.has_open_primary() && !status.site.as_ref().is_some_and(is_opening)
     };
     let is_open = |status: &Status| is_done(status) || args.accept_data_loss && is_survivor(status);
     let (effect, was_done) = change(&client, request, options, is_open).await?;
@@ -69,7 +69,7 @@ pub(crate) async fn promote(args: &PromoteArgs) -> CliResult {
         );
     }
     let (accepted, limit) = (client.write_alone().await?, Duration::from_secs(options.timeout));
-    crate::wait::until_done(&client, &accepted, &|status| status.writable, None, limit).await?;
+    crate::wait::until_done(&client, &accepted, &Status::has_open_primary, None, limit).await?;
     show(options, &effect, false, "the cluster takes writes, on one node")
 }
 

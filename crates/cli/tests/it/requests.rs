@@ -64,6 +64,7 @@ impl FakeCluster {
             _ if self.stuck => {
                 status.primary = None;
                 status.writable = false;
+                status.nodes.iter_mut().for_each(|node| node.writable = false);
                 status.alarms = vec!["no primary can be elected safely: n1 and n2 are missing".into()];
             }
             Request::Pause { reason } => status.paused = Some(reason),
