@@ -79,7 +79,7 @@ reasons! {
     Lock "lock" "it holds a lock beyond its transactions",
     Temporary "temporary" "it has temporary tables or other temporary objects",
     Cursor "cursor" "it has an open cursor or handler",
-    LastResult "last_result" "it uses a value of its connection, such as currval or connection_id",
+    LastResult "last_result" "it uses a value of its connection, such as pg_backend_pid or connection_id",
     Setting "setting" "it has a setting or variable that can't be read or set again",
     Statement "statement" "it has a prepared statement that can't be prepared again in the same way",
     Authorization "authorization" "it has changed its user",

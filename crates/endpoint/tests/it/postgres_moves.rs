@@ -358,7 +358,6 @@ async fn a_session_that_can_not_move_is_told_why() {
         ("app", "set search_path = evil, pg_catalog; create temp table x ()", Unmovable::Temporary),
         ("app", "create domain pg_temp.d as int", Unmovable::Temporary),
         ("app", "declare c cursor with hold for select 1", Unmovable::Cursor),
-        ("app", "insert into t default values; select currval('t_i_seq')", Unmovable::LastResult),
         ("app", "select pg_backend_pid()", Unmovable::LastResult),
         ("app", "select put('a.b')", Unmovable::Setting),
         ("app", "set dynamic_library_path = '/x'; set role web", Unmovable::Setting),
@@ -486,6 +485,7 @@ async fn keeps_its_last_value(port: &Port, admin: &mut Client) {
     admin.run("grant all on t_i_seq to public").await;
     for _ in 0..2 {
         let key = client.value("insert into t default values returning i").await;
+        assert_eq!(client.value("select currval('t_i_seq')").await, key);
         admin.run("insert into t default values").await;
         port.switch_over().await;
         assert_eq!(client.value("select lastval()").await, key);

@@ -158,8 +158,6 @@ impl Hints {
             self.uses_last_value = true;
         } else if calls(&["pg_export_snapshot"]) {
             self.exports_snapshot = true;
-        } else if !self.is_stored && calls(&["currval"]) {
-            self.block(Unmovable::LastResult);
         } else if calls(&["pg_backend_pid"]) {
             // A client that gets the ID may use it later. Stored code that compares it may have kept it.
             let operator = before.strip_suffix(function).unwrap_or_default();

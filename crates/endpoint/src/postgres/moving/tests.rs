@@ -62,7 +62,7 @@ fn what_can_not_be_known_is_an_obstacle() {
         ("select 1; -- c\nload 'auto_explain'", HiddenState),
         ("do $$ GD['a'] = 1 $$ language plpython3u", HiddenState),
         ("select dblink_connect('')", HiddenState),
-        ("select CURRVAL ('s')", LastResult),
+        ("select PG_BACKEND_PID ()", LastResult),
     ] {
         assert_eq!(found(sql).1, Some(why), "{sql}");
     }
