@@ -11,6 +11,7 @@ pub(super) mod code {
     pub(crate) const STATISTICS: u8 = 0x09;
     pub(crate) const PROCESS_INFO: u8 = 0x0a;
     pub(crate) const PROCESS_KILL: u8 = 0x0c;
+    pub(crate) const PING: u8 = 0x0e;
     pub(crate) const CHANGE_USER: u8 = 0x11;
     pub(crate) const PREPARE: u8 = 0x16;
     pub(crate) const EXECUTE: u8 = 0x17;

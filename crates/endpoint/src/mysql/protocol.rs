@@ -8,6 +8,7 @@ use super::capabilities::{self, Capabilities, ServerFlavor};
 use super::command::{MySqlCommand, REGISTER_REPLICA, Request, code, query_text};
 use super::command_response::CommandResponse;
 use super::effects::dump_step;
+use super::freshness::ReadLocks;
 use super::intercept::MAX_DDL;
 use super::login::{ClientLogin, LoginSecret, take_text};
 use super::own_command::{IS_TRUE, OwnCommand};
@@ -74,6 +75,9 @@ pub(super) struct ProtocolState {
     pub(super) is_status_old: bool,
     /// A transaction has ended since a strong reader's last wait, and may have begun the next one.
     pub(super) may_have_ended: bool,
+    /// The locks that a strong reader has, and those that its waiting statement asks for.
+    pub(super) locks: ReadLocks,
+    pub(super) wanted_locks: ReadLocks,
     pub(super) has_response: bool,
     pub(super) is_authenticated: bool,
     pub(super) has_quit: bool,
@@ -459,7 +463,9 @@ impl ProtocolState {
             (self.status, self.is_status_old) = (status, false);
         }
         if step.done {
-            self.is_status_old |= packet.head.first() == Some(&reply::ERR);
+            if packet.head.first() == Some(&reply::ERR) {
+                (self.is_status_old, self.locks) = (true, ReadLocks::None);
+            }
             self.unanswered.pop_front();
             self.start_response();
         } else if self.response == CommandResponse::File {

@@ -395,3 +395,42 @@ fn only_reads_of_a_transaction_and_its_end_need_no_wait() {
     t.note_fresh();
     assert!(waits(&mut t, "select 1"), "only new flags say whether a deadlock has left a transaction");
 }
+
+#[test]
+fn a_dump_waits_only_at_its_beginning() {
+    const OF_DUMP: [&str; 5] = [
+        "SAVEPOINT sp",
+        "SET SESSION character_set_results = 'binary'",
+        "use `app`",
+        "SELECT /*!40001 SQL_NO_CACHE */ `n` FROM `t`",
+        "ROLLBACK TO SAVEPOINT sp",
+    ];
+    // Returns whether the statement has waited. Its answer has these flags, or else is an error.
+    let run = |t: &mut MySqlTracker, text: &str, status: Option<u16>| {
+        let waits = t.may_begin(&packet(0, &[&[3], text.as_bytes()].concat()));
+        waits.then(|| t.note_fresh());
+        say(t, &query());
+        say(t, &status.map_or_else(|| err(1, 1205), |status| ok(1, status)));
+        waits
+    };
+    let mut t = after(&login(BASE, 0));
+    for (first, status, last) in
+        [("START TRANSACTION", 3, "SET AutoCommit = 1"), ("LOCK TABLES t READ", 2, "UNLOCK TABLES")]
+    {
+        assert!(run(&mut t, first, Some(status)));
+        assert_eq!(OF_DUMP.map(|text| run(&mut t, text, Some(status))), [false; 5], "{first}");
+        assert_eq!(run(&mut t, last, Some(2)), status == 3, "{last}");
+        assert!(run(&mut t, "select 1", Some(2)), "after {last}");
+    }
+    run(&mut t, "lock tables t read", None);
+    // Another command that needs no wait may bring new flags.
+    say(&mut t, &query());
+    say(&mut t, &ok(1, 2));
+    assert!(run(&mut t, "select 1", Some(2)), "no lock was granted");
+    assert!(run(&mut t, "FLUSH TABLES WITH READ LOCK", Some(2)));
+    let of_source_data = ["START TRANSACTION", "SHOW MASTER STATUS", "UNLOCK TABLES", "select 1"];
+    assert_eq!(of_source_data.map(|text| run(&mut t, text, Some(3))), [false; 4]);
+    run(&mut t, "lock tables t read", Some(2));
+    assert!(run(&mut t, "begin", Some(3)) && !run(&mut t, "commit", Some(2)));
+    assert_eq!([(); 2].map(|()| run(&mut t, "select 1", Some(2))), [true; 2], "begin has released the locks");
+}
