@@ -1,9 +1,9 @@
-//! A read replica's link to its cluster, and `trine replica-token`.
+//! A read replica's link to its cluster, `trine replica-token`, and the choice whether readers use replicas.
 
 use std::time::Duration;
 
-use trine_api::Client;
-use trine_config::typed;
+use trine_api::{Client, SettingSource};
+use trine_config::{READER_CONSISTENCY, REPLICA_CHOICE, typed};
 use trine_replica::{ClusterLink, ClusterLinkError, ReplicaSettings};
 
 use crate::args::{ClusterArgs, ReplicaArgs};
@@ -53,11 +53,31 @@ fn follow_files(target: &ClusterArgs, renew: impl Fn(Client, &str) -> Result<(),
 
 /// `trine replica-token`.
 pub(crate) async fn show_token(target: &ClusterArgs) -> CliResult {
-    let token = connect::to_cluster(target)?.client.replica_token().await?;
+    let client = connect::to_cluster(target)?.client;
+    let token = client.replica_token().await?;
+    // Scripts fetch the token whether or not there will be replicas.
+    if lacks_choice(&client).await.unwrap_or(false) {
+        print::note(format!("! {REPLICA_CHOICE}"));
+    }
     if target.json {
         print::json(&token);
     } else {
         print::line(&token.token);
+    }
+    Ok(())
+}
+
+/// Whether read replicas would get no readers, although nobody has decided so.
+async fn lacks_choice(client: &Client) -> CliResult<bool> {
+    let mut settings = client.specification().await?.settings.into_iter();
+    Ok(settings.any(|of| of.key == READER_CONSISTENCY && of.source == SettingSource::Default)
+        && client.status().await?.engine != "volume")
+}
+
+/// Refuses a step after which read replicas would be idle, until somebody has chosen.
+pub(crate) async fn require_choice(client: &Client) -> CliResult {
+    if lacks_choice(client).await? {
+        return Err(Failure::not_safe("the read replicas would get no readers").hint(REPLICA_CHOICE));
     }
     Ok(())
 }

@@ -72,11 +72,16 @@ async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
     if plan.refusal.is_some() || plan.steps.is_empty() {
         return Ok(plan);
     }
-    let engine = client.status().await?.engine;
-    let of_nodes = plan.nodes.values().map(|node| new_defaults(CHANGELOG, &node.trine.running, &engine));
+    let status = client.status().await?;
+    let of_nodes =
+        plan.nodes.values().map(|node| new_defaults(CHANGELOG, &node.trine.running, &status.engine));
     if let Some(steps) = of_nodes.max_by_key(Vec::len).filter(|steps| !steps.is_empty()) {
         print::note("\nNew defaults can stop an application. Take these steps first, where they apply:\n");
         steps.into_iter().for_each(print::note);
+    }
+    let changes_trine = plan.nodes.values().any(|node| node.trine.differs || node.has_command);
+    if changes_trine && (!status.replicas.is_empty() || status.autoscaling.is_some()) {
+        crate::replica_link::require_choice(client).await?;
     }
     if args.major.is_some() {
         let to = plan.nodes.values().next().and_then(|versions| versions.database.installed.parse().ok());
@@ -92,10 +97,9 @@ async fn begin(client: &Client, args: &UpgradeArgs) -> CliResult<UpgradePlan> {
     if args.yes {
         pause.into_iter().for_each(print::note);
     } else {
-        confirm(
-            &client.status().await?,
-            pause.as_deref().unwrap_or("nodes restart, and their sessions end"),
-        )?;
+        let cost =
+            if changes_trine { "nodes restart, and their sessions end" } else { "the databases restart" };
+        confirm(&client.status().await?, pause.as_deref().unwrap_or(cost))?;
     }
     act(client, args, UpgradeAction::Start).await
 }

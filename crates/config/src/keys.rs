@@ -135,8 +135,9 @@ pub(crate) static KEYS: &[SettingKey] = &[
         "the limit on concurrent logins from one address at one endpoint. The total limit is twice as high"),
     key("endpoint.reader_uses_primary", Switch, "true", Live,
         "whether the reader endpoint routes clients to the primary when no standby is left"),
-    key("endpoint.reader_consistency", Word(&["eventual", "strong"]), "\"eventual\"", Live,
-        "strong: a transaction at a reader endpoint sees each commit that was acknowledged before it began"),
+    key("endpoint.reader_consistency", Word(&["eventual", "strong"]), "", Live,
+        "strong: a transaction at a reader endpoint sees each commit that was acknowledged before it began. \
+         By default strong wherever that is possible. Read replicas get readers only with eventual"),
     key("endpoint.reader_wait_ms", Number(1, 3_600_000, Milliseconds), "1000", Live,
         "how long a strong reader waits for its standby before it moves to another database, or fails"),
     key("endpoint.reader_max_lag_ms", Number(0, 86_400_000, Milliseconds), "60000", Live,

@@ -309,12 +309,31 @@ pub const ACCOUNT_HOSTS: &str = "endpoint.account_hosts";
 /// The key for strong reads.
 pub const READER_CONSISTENCY: &str = "endpoint.reader_consistency";
 
+/// What the owner of read replicas has to decide.
+pub const REPLICA_CHOICE: &str = "reads are strong by default, and a read replica lags too far for them. Run \
+    `trine set endpoint.reader_consistency=eventual` to let readers use replicas and see old data, or set \
+    it to `strong` to leave replicas their own port";
+
 impl Config {
-    /// Whether readers wait for all acknowledged commits.
+    /// Whether somebody has chosen that readers wait for all acknowledged commits, or that they do not.
     #[must_use]
-    pub fn reads_strongly(&self) -> bool {
+    pub fn chosen_strong_reads(&self) -> Option<bool> {
         const KEY: Setting<Option<String>> = Setting::text(READER_CONSISTENCY);
-        self.get(KEY).is_some_and(|mode| mode == "strong")
+        self.get(KEY).map(|mode| mode == "strong")
+    }
+
+    /// Why readers can't wait for all acknowledged commits, or need not.
+    #[must_use]
+    pub fn obstacle_to_strong_reads(&self) -> Option<&'static str> {
+        let is_unordered = |(name, value): (&String, &String)| {
+            name.replace('-', "_").ends_with("binlog_order_commits")
+                && !["on", "1", "true"].contains(&value.to_lowercase().as_str())
+        };
+        if self.volume.is_some() {
+            return Some("the standbys of a volume run no database, so its readers use the primary anyway");
+        }
+        let why = "without binlog_order_commits, no position tells which commits a standby has";
+        self.engine.parameters.iter().any(is_unordered).then_some(why)
     }
 
     /// Whether `engine.hba` has rules by address.

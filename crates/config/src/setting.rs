@@ -126,20 +126,12 @@ impl Fields<'_> {
                 self.optional::<Value>(name)?;
             }
         }
-        let is_unordered = |(name, value): (&String, &String)| {
-            name.replace('-', "_").ends_with("binlog_order_commits")
-                && !["on", "1", "true"].contains(&value.to_lowercase().as_str())
-        };
-        let why = match self.get::<String>(READER_CONSISTENCY)?.as_str() {
-            "strong" if config.volume.is_some() => {
-                "the standbys of a volume run no database, so its readers use the primary anyway"
+        match (self.optional::<String>(READER_CONSISTENCY)?.as_deref(), config.obstacle_to_strong_reads()) {
+            (Some("strong"), Some(why)) => {
+                Err(self.refuse(READER_CONSISTENCY, format!("use \"eventual\": {why}")))
             }
-            "strong" if config.engine.parameters.iter().any(is_unordered) => {
-                "without binlog_order_commits, no position tells which commits a standby has"
-            }
-            _ => return Ok(()),
-        };
-        Err(self.refuse(READER_CONSISTENCY, format!("use \"eventual\": {why}")))
+            _ => Ok(()),
+        }
     }
 }
 

@@ -460,7 +460,8 @@ clears the alarm.
 *Warning after 60 s, not healthy.*
 
 A [read replica](replicas.md) is stale, silent or unreachable. Read its log, and check its access to the
-store.
+store. If it only gets no readers, [choose](replicas.md#behind-the-reader-endpoint) between replicas and
+strong reads.
 
 ### replica-lost
 

@@ -94,16 +94,22 @@ pub trait Dialer: Send + Sync + 'static {
         if listens { self.dial_for_listener(target, epoch).await } else { self.dial(target, epoch).await }
     }
 
+    /// The sessions that the reader endpoints of the other nodes have at `target`, as far as this node knows.
+    fn foreign_sessions(&self, _target: &Target) -> usize {
+        0
+    }
+
     /// Whether the requests at this reader endpoint [await commits](Self::await_commits). Called for each.
     fn reads_strongly(&self) -> bool {
         false
     }
 
-    /// Returns when the database `target` shows each commit that was acknowledged before this call.
+    /// Returns when the database `target` shows each commit that was acknowledged before this call. The
+    /// session has had its connection since `connected`.
     ///
     /// # Errors
     /// With [`io::ErrorKind::TimedOut`], this database is behind, and another one may do.
-    async fn await_commits(&self, _target: &Target) -> io::Result<()> {
+    async fn await_commits(&self, _target: &Target, _connected: tokio::time::Instant) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }
 

@@ -123,21 +123,34 @@ impl EndpointContext {
         targets
     }
 
-    /// The order in which to try a route's targets. Targets with the fewest sessions come first, equal
-    /// targets take turns, and spare targets come last. With read replicas, the first target is
+    /// The order in which to try a route's targets. Targets with the fewest sessions from all nodes come
+    /// first, equal targets take turns, and spare targets come last. This node's database may have a third
+    /// more, because its sessions need no second relay. With read replicas, the first target is
     /// [chosen by weight](choose). A client that leads a dump gets that dump's database.
     pub(crate) fn order_targets(&self, route: &Route, client: IpAddr) -> Vec<Target> {
         let mut order = self.open_targets(route);
+        // A dump's lock can hold up replay, and strong readers at the same address must then get elsewhere.
+        let is_usable = |one: &Target| {
+            order.contains(one) && !(self.dialer.reads_strongly() && route.spare.contains(one))
+        };
         if order.len() > 1
-            && let Some(dumped) = self.sessions.dumped_by(client).into_iter().find(|one| order.contains(one))
+            && let Some(dumped) = self.sessions.dumped_by(client).into_iter().find(is_usable)
         {
             return vec![dumped];
         }
         if order.len() > 1 {
             let turn = self.next_target.fetch_add(1, Relaxed) % order.len();
             order.rotate_left(turn);
-            let loads = self.loads.counts();
-            order.sort_by_key(|t| (route.spare.contains(t), loads.get(t).copied().unwrap_or(0)));
+            order.sort_by_cached_key(|target| {
+                let own = self.loads.counts().get(target).copied().unwrap_or(0);
+                let sessions = own.saturating_add(self.dialer.foreign_sessions(target));
+                let is_far = *target != Target::Local;
+                (
+                    route.spare.contains(target),
+                    sessions - if is_far { 0 } else { sessions.div_ceil(4) },
+                    is_far,
+                )
+            });
         }
         if route.has_open_replica() { self.order_by_weight(route, order) } else { order }
     }

@@ -72,11 +72,6 @@ impl TestedEngine {
     pub fn options(self) -> Result<Options> {
         let disks = ["n1", "n2", "n3"].map(|n| (n, DiskKind::Freezable));
         let options = Options { disks: disks.to_vec(), ..Options::network().with_measured_strain() };
-        let options = if self.replicates_itself() {
-            options.set("endpoint.reader_consistency=strong")
-        } else {
-            options
-        };
         match self {
             // Allows a backup tool to read the log.
             Self::Postgres => Ok(options.set(super::applications::PREPARED_TRANSACTIONS).set(&format!(

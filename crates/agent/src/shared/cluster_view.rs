@@ -27,6 +27,9 @@ pub(crate) struct FullReport {
     pub(crate) status: NodeStatus,
     /// Whether reader endpoints may lead to this node.
     pub(crate) readable: bool,
+    /// The sessions that the node's reader endpoint has at each node's database.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) readers: BTreeMap<NodeName, usize>,
     /// Whether the node is a standby that does not apply what it receives, and has said so in an alarm.
     #[serde(default)]
     pub(crate) is_replay_stuck: bool,

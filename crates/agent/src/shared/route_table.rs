@@ -1,13 +1,16 @@
 //! The routes that the tasks set and the endpoints read.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 use trine_config::READER_CONSISTENCY;
 use trine_endpoint::{BusySessions, MoveCounts, Route};
 use trine_protocol::{Epoch, Moment, NodeName, Position, Values};
+
+use super::core::Core;
 
 /// The end of an epoch that its primary has announced.
 #[derive(Clone, Debug)]
@@ -45,8 +48,10 @@ pub(crate) struct StrongReads {
     pub(crate) wait_ms: AtomicU64,
     /// The queues for each node's database, as the primary (`true`) or as a standby.
     pub(crate) queues: Mutex<BTreeMap<(NodeName, bool), mpsc::UnboundedSender<Waiter>>>,
-    /// The standbys that have made a reader wait in vain, until they have caught up.
-    pub(crate) behind: watch::Sender<BTreeSet<NodeName>>,
+    /// The last position of each standby, and when it was asked for.
+    pub(crate) shown: Mutex<BTreeMap<NodeName, (Instant, Position)>>,
+    /// The standbys that have made a reader wait in vain, and since when, until they have caught up.
+    pub(crate) behind: watch::Sender<BTreeMap<NodeName, Instant>>,
 }
 
 /// The position that a request waits for, and where it wants to hear of the database's.
@@ -94,4 +99,17 @@ impl Default for RouteTable {
 /// Whether these values ask for strong reads.
 pub(crate) fn is_strong(values: &Values) -> bool {
     values.get(READER_CONSISTENCY).is_some_and(|mode| mode.contains("strong"))
+}
+
+impl Core {
+    /// Whether the reader endpoint waits for all acknowledged commits. Unless somebody has chosen, it does
+    /// wherever it can.
+    pub(crate) fn reads_strongly(&self) -> bool {
+        let config = self.config();
+        let is_possible = || self.admits_writers() && config.obstacle_to_strong_reads().is_none();
+        // The node loads a specification only later, and by then a promoted site may have acknowledged
+        // commits.
+        is_strong(&self.state().specification.values)
+            || config.chosen_strong_reads().unwrap_or_else(is_possible)
+    }
 }

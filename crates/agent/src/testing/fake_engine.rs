@@ -386,7 +386,7 @@ impl Connections for FakeEngine {
     }
 
     async fn read_offset(&self, _: Role) -> Result<u64, EngineError> {
-        Err(EngineError::NotRunning)
+        Ok(super::POSITION.offset)
     }
 
     fn writer_probe(&self) -> Option<Arc<dyn WriterProbe>> {

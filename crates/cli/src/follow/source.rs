@@ -106,9 +106,9 @@ impl Source {
         let describes_database = own.contains_key("database") || own.contains_key("preset");
         let mut set = if describes_database { Vec::new() } else { backup::with_preset(old, &[])? };
         let (mut kept, mut values) = backup::with_original((&store, u64::MAX), own_set, None).await?;
-        // Strong reads need a primary.
-        kept.retain(|setting| !setting.starts_with(READER_CONSISTENCY));
-        values.0.remove(READER_CONSISTENCY);
+        // Strong reads need a primary. They are the default after a promotion.
+        kept.retain(|setting| !(setting.starts_with(READER_CONSISTENCY) && setting.contains("strong")));
+        values.0.retain(|key, value| key != READER_CONSISTENCY || !value.contains("strong"));
         set.extend(kept.into_iter().filter(|setting| !own_set.contains(setting)));
         set.push(format!("store.url={}", toml::Value::from(text)));
         if old.counts_transactions() {
@@ -195,7 +195,7 @@ impl Source {
 
     /// Writes the files of the cluster. Returns what it will do.
     pub(crate) fn write(self, plan: &mut ClusterPlan, out: &Path) -> CliResult<String> {
-        if plan.seed_config()?.0.reads_strongly() {
+        if plan.seed_config()?.0.chosen_strong_reads() == Some(true) {
             return Err(Failure::wrong_use(
                 "a cluster that follows can't know what its source has acknowledged",
             )

@@ -27,6 +27,10 @@ pub(crate) async fn scale(args: &ScaleArgs) -> CliResult {
     let mut wanted: Vec<LocalNode> = names.map(|name| cluster.replica(&name)).collect();
     let others = wanted.split_off(usize::from(args.count).min(wanted.len()));
     let others: Vec<&LocalNode> = others.iter().filter(|other| other.dir.exists()).collect();
+    // A cluster that does not run gets its error below.
+    if !wanted.is_empty() && cluster.nodes.iter().any(|node| node.agent().is_some()) {
+        crate::replica_link::require_choice(&cluster.client()?).await?;
+    }
     let lock = cluster.lock()?;
     replica::remove(&others).await?;
     others.iter().for_each(|other| print::note(format!("removed {}", other.name)));

@@ -8,6 +8,7 @@ use std::io;
 use std::task::{Context, Poll};
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 use trine_platform::BoxFuture;
 
 use super::upstream::Untracked;
@@ -20,6 +21,7 @@ use crate::tracker::Tracker;
 /// The part of a session at a reader endpoint.
 pub(super) struct Freshness<'a> {
     target: Target,
+    connected: Instant,
     hold: watch::Sender<Hold>,
     state: State<'a>,
     /// The held requests have made the session move. They get no further try.
@@ -38,8 +40,9 @@ enum State<'a> {
 impl Relay<'_> {
     /// Called for each database that a reader is connected to.
     pub(super) fn read_at(&mut self, target: Target, hold: watch::Sender<Hold>) {
-        let has_moved = self.is_behind();
-        self.freshness = Some(Box::new(Freshness { target, hold, state: State::Unchecked, has_moved }));
+        let (has_moved, connected) = (self.is_behind(), Instant::now());
+        self.freshness =
+            Some(Box::new(Freshness { target, connected, hold, state: State::Unchecked, has_moved }));
     }
 
     pub(super) fn reads_strongly(&self) -> bool {
@@ -68,11 +71,11 @@ impl Relay<'_> {
                 of.state = State::Cleared;
                 return Ok(true);
             }
-            let (target, mut hold) = (of.target.clone(), of.hold.subscribe());
+            let (target, connected, mut hold) = (of.target.clone(), of.connected, of.hold.subscribe());
             of.state = State::Waiting(Box::pin(async move {
                 tokio::select! {
                     biased;
-                    waited = dialer.await_commits(&target) => waited,
+                    waited = dialer.await_commits(&target, connected) => waited,
                     _ = hold.wait_for(|hold| *hold > Hold::On) => Err(io::ErrorKind::Interrupted.into()),
                 }
             }));

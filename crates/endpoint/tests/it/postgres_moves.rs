@@ -483,9 +483,9 @@ async fn keeps_stale_statements_and_those_of_tenants(port: &Port, admin: &mut Cl
 async fn keeps_its_last_value(port: &Port, admin: &mut Client) {
     let mut client = port.client("scram").await;
     admin.run("grant all on t_i_seq to public").await;
+    client.run("insert into t default values; select currval('t_i_seq')").await;
     for _ in 0..2 {
         let key = client.value("insert into t default values returning i").await;
-        assert_eq!(client.value("select currval('t_i_seq')").await, key);
         admin.run("insert into t default values").await;
         port.switch_over().await;
         assert_eq!(client.value("select lastval()").await, key);

@@ -26,6 +26,16 @@ async fn sessions_are_spread_over_the_standbys() {
 }
 
 #[tokio::test]
+async fn the_own_standby_gets_a_third_more_than_the_other() {
+    let env = reader().run(Route::to(Epoch(1), vec![node("n2"), Target::Local])).await;
+    let (own, other) = (env.database(Target::Local).await, env.database(node("n2")).await);
+    let mut sessions = vec![];
+    for database in [&own, &own, &other, &own, &other, &own, &other, &own, &own] {
+        sessions.push(env.session(database).await);
+    }
+}
+
+#[tokio::test]
 async fn a_late_standby_gets_sessions_only_if_no_other_can_be_reached() {
     let env = reader().run(route(1, &["n2", "n3"]).with_spare(vec![node("n2")])).await;
     let (n2, n3) = (env.database(node("n2")).await, env.database(node("n3")).await);

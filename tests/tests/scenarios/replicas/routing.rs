@@ -16,6 +16,7 @@ use trine_tests::store::{TestStore, wait_restorable};
 use trine_tests::{Cluster, Options, on_both, process, scenario, scenario_on, wait_until};
 
 const LONG: Duration = Duration::from_secs(90);
+const EVENTUAL: &str = "endpoint.reader_consistency=eventual";
 
 /// The name of the database that answers, and the newest step that it has.
 fn read(cluster: &Cluster, uri: &str) -> Result<(String, String)> {
@@ -69,6 +70,28 @@ fn strangers_are_refused(cluster: &Cluster) -> Result<()> {
     })
 }
 
+/// Strong reads are the default, and leave no replica idle in silence.
+fn start_replica_by_choice(cluster: &Cluster) -> Result<()> {
+    let asks = |command: &[&str]| {
+        let ended = cluster.trine(command)?;
+        ensure!(
+            !ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(EVENTUAL),
+            "{ended:?}"
+        );
+        Ok(())
+    };
+    asks(&["local", "scale", "1"])?;
+    cluster.trine_ok(&["set", EVENTUAL, "--yes"])?;
+    cluster.trine_ok(&["local", "scale", "1"])?;
+    cluster.trine_ok(&["unset", "endpoint.reader_consistency", "--yes"])?;
+    let (file, command) = (fs::read(cluster.config("n1"))?, toml::toml! { command = ["/bin/true"] });
+    cluster.edit_config("n1", |config| drop(config.insert("upgrade".to_owned(), command.into())))?;
+    asks(&["upgrade", "--yes"])?;
+    fs::write(cluster.config("n1"), file)?;
+    wait_until("the alarm", LONG, || Ok(cluster.status()?.more["troubles"].to_string().contains(EVENTUAL)))?;
+    cluster.trine_ok(&["set", EVENTUAL, "--yes"]).map(drop)
+}
+
 /// Opens idle sessions. They end when the value is dropped.
 fn hold_sessions(cluster: &Cluster, uri: String, count: usize) -> Result<impl Sized + use<>> {
     cluster.client_namespace().enter(move || {
@@ -105,7 +128,7 @@ fn replicas_serve_the_reader_endpoint_and_are_scaled_without_errors() -> Result<
     scenario("routing", &store.options(options), |s| {
         let cluster = &s.cluster;
         wait_restorable(cluster)?;
-        cluster.trine_ok(&["local", "scale", "1"])?;
+        start_replica_by_choice(cluster)?;
         see_on_replica(cluster, "a")?;
         let endpoint = replicas(cluster)?[0]["endpoint"].as_str().context("no endpoint")?.to_owned();
         ensure!(read(cluster, &reader_at(cluster, "n1")?.replace("127.0.0.1:6433", &endpoint))?.0 == "r1");
@@ -158,7 +181,7 @@ fn a_replica_serves_the_reader_endpoint_and_leaves_without_errors(database: Test
     // Only a replica has no binary log.
     const READ: &str = "select @@log_bin, max(step) from steps";
     let store = TestStore::create(&format!("routing-{database:?}")).unwrap();
-    scenario_on(database, "routing", store.options(Options::local()), |s| {
+    scenario_on(database, "routing", store.options(Options::local().set(EVENTUAL)), |s| {
         let cluster = &s.cluster;
         let write = |statement: &str| select(cluster, &cluster.writers()?, statement, LONG);
         let see_step = |step: &str| {

@@ -217,7 +217,8 @@ fn a_volume_restarts_for_a_new_password() {
 #[test]
 fn a_read_replica_outlives_the_token_and_the_authority() -> Result<()> {
     let store = TestStore::create("rotation-replica")?;
-    scenario("rotation-replica", &store.options(Options::local()), |s| {
+    let options = Options::local().set("endpoint.reader_consistency=eventual");
+    scenario("rotation-replica", &store.options(options), |s| {
         let cluster = &s.cluster;
         wait_restorable(cluster)?;
         cluster.trine_ok(&["local", "scale", "1"])?;

@@ -122,7 +122,12 @@ fn check_hidden_also_after_an_upgrade(cluster: &Cluster) -> Result<()> {
 fn no_stranger_reads_a_parameter_of_postgres_or_its_replica() -> Result<()> {
     let store = TestStore::create("hidden")?;
     scenario("hidden", &store.options(Options::local()).set("engine.parameters.app.a=hush-file"), |s| {
-        s.cluster.trine_ok(&["set", "engine.parameters.app.b=hush-set", "--yes"])?;
+        s.cluster.trine_ok(&[
+            "set",
+            "engine.parameters.app.b=hush-set",
+            "endpoint.reader_consistency=eventual",
+            "--yes",
+        ])?;
         wait_restorable(&s.cluster)?;
         s.cluster.trine_ok(&["local", "scale", "1"])?;
         check_hidden_also_after_an_upgrade(&s.cluster)?;

@@ -1,6 +1,6 @@
 //! Clients reach the databases through the endpoints, and their sessions move at a switchover or a restart.
 
-mod application;
+pub(crate) mod application;
 mod cancels;
 pub(crate) mod client;
 mod dns;
@@ -229,6 +229,7 @@ fn readers_of_other_nodes_outlive_an_agent(cluster: &Cluster) -> Result<()> {
     let [primary, stopped, late] = in_turn(cluster)?;
     let counter = Session::open(cluster, primary, WRITER)?.repeat(COUNT.into());
     // Without a wait for this standby, the readers would go back in time.
+    cluster.trine_ok(&["set", "endpoint.reader_consistency=eventual", "--yes"])?;
     let superuser = cluster.sql(late, "app")?;
     let delay = |value: &str| {
         superuser.rows(&format!("alter system set recovery_min_apply_delay = {value}"))?;

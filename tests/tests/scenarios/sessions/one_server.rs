@@ -100,12 +100,15 @@ fn cancels_and_logins_work_on_every_node(database: TestDatabase) {
             let there = NodeSession::of(cluster, &node.name)?;
             wait_until("the users on each node", LONG, || Ok(there.rows("use done").is_ok()))?;
         }
-        let mut servers = BTreeSet::new();
+        let (mut servers, mut open) = (BTreeSet::new(), Vec::new());
         wait_until("both standbys behind the reader endpoint", LONG, || {
-            let asked = "select @@server_id from dual where @@read_only";
-            servers.extend(trine_tests::checks::select(cluster, &uri("shop", 2, 6433), asked, LONG)?);
+            let mut session = super::client::Session::at(cluster, uri("shop", 2, 6433))?;
+            servers.extend(session.rows("select @@server_id from dual where @@read_only")?);
+            // A node prefers its own standby while that is not the busier one.
+            open.push(session);
             Ok(servers.len() == 2)
         })?;
+        drop(open);
         cluster.client_namespace().block_on(async || {
             cancel_everywhere(&uri("shop", 2, 6433), &uri("shop", 3, 6433), 2).await?;
             only_the_owner_and_administrators_kill().await.context("the rights to kill")

@@ -1,4 +1,4 @@
-//! With `endpoint.reader_consistency=strong`, a reader sees each acknowledged commit, or gets an error.
+//! By default, a reader sees each acknowledged commit, or gets an error.
 
 use std::net::SocketAddr;
 use std::thread;
@@ -40,7 +40,7 @@ fn mariadb() {
 /// Positions count one domain, so neither readers nor elections would know of a commit in another.
 #[test]
 fn a_superuser_of_mariadb_stays_in_the_gtid_domain() {
-    let options = Options::network().with(TestDatabase::Mariadb).set("endpoint.reader_consistency=strong");
+    let options = Options::network().with(TestDatabase::Mariadb);
     scenario("m-domain", &options, |s| {
         let (cluster, [primary, late, _]) = (&s.cluster, in_turn(&s.cluster)?);
         create_tables(cluster)?.run("create table brake (n int primary key)")?;
@@ -136,10 +136,11 @@ fn without_replay<T>(cluster: &Cluster, standby: &str, body: impl FnOnce() -> Re
 fn standbys_have_each_write(s: &Scenario) -> Result<()> {
     let (cluster, [primary, one, other]) = (&s.cluster, in_turn(&s.cluster)?);
     let mut writer = Session::open(cluster, primary, WRITER)?;
-    // These sessions are older than the setting.
+    // These sessions are older than the strong reads.
+    set(cluster, "endpoint.reader_consistency=eventual")?;
     let readers = NODES.map(|node| Session::open_reader(cluster, node, one));
     set(cluster, PATIENT)?;
-    set(cluster, "endpoint.reader_consistency=strong")?;
+    cluster.trine_ok(&["unset", "endpoint.reader_consistency", "--yes"])?;
     let newer = (Session::open_reader(cluster, primary, other), other);
     for (reader, standby) in readers.into_iter().map(|reader| (reader, one)).chain([newer]) {
         let mut reader = reader?;

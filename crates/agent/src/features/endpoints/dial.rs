@@ -12,6 +12,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use serde::de::DeserializeOwned;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::Instant;
 use trine_endpoint::{Backend, Dialer, EndpointKind, PlacedSession, Target};
 use trine_platform::BoxStream;
 use trine_protocol::{ClientOrigin, Epoch, KillOutcome, KillRequest, NodeName};
@@ -107,7 +108,7 @@ impl Dialer for NodeDialer {
     ) -> io::Result<Backend> {
         if let Some(limit) = wait_limit(&self.node).filter(|_| self.reads_strongly()) {
             // The login, too, should find its user and its database.
-            await_commits(&self.node, target, limit.min(ANSWER_TIMEOUT)).await?;
+            await_commits(&self.node, target, Instant::now(), limit.min(ANSWER_TIMEOUT)).await?;
         }
         self.open(target, SessionPreface { listens, ..self.preface(epoch, origin.clone()).await }).await
     }
@@ -116,10 +117,10 @@ impl Dialer for NodeDialer {
         self.kind == EndpointKind::Reader && wait_limit(&self.node).is_some()
     }
 
-    async fn await_commits(&self, target: &Target) -> io::Result<()> {
+    async fn await_commits(&self, target: &Target, connected: Instant) -> io::Result<()> {
         let (node, began) = (&self.node, self.node.clock.now());
         let Some(limit) = wait_limit(node) else { return Ok(()) };
-        let waited = await_commits(node, target, limit).await;
+        let waited = await_commits(node, target, connected, limit).await;
         node.metrics.reader_wait_seconds.with([]).observe(node.clock.now().since(began));
         waited.inspect_err(|_| node.metrics.reader_waits_failed.with([]).increment())
     }
@@ -187,6 +188,16 @@ impl Dialer for NodeDialer {
 
     fn rsa_key_file(&self) -> Option<PathBuf> {
         self.node.config().rsa_key_file()
+    }
+
+    fn foreign_sessions(&self, target: &Target) -> usize {
+        let (node, view) = (&self.node, self.node.cluster_view.borrow());
+        let others = view.reports.keys().filter(|name| *name != node.me());
+        let counts =
+            others.filter_map(|name| view.recent_report(&*node.clock, name)).flat_map(|of| &of.readers);
+        counts
+            .filter(|(name, _)| super::target(node, name) == *target)
+            .fold(0, |sum, (_, n)| n.saturating_add(sum))
     }
 
     fn weight(&self, target: &Target) -> f64 {

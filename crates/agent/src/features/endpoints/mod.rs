@@ -24,4 +24,4 @@ pub(crate) use moves::{close_endpoints, drain_sessions, vacate_database};
 pub(crate) use read_positions::tell_positions;
 pub(crate) use routes::{is_relieved_of_readers, run_router, target, wire};
 pub(crate) use serve::serve;
-pub(crate) use session_counts::sessions;
+pub(crate) use session_counts::{readers, sessions};

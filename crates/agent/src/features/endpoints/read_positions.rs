@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use trine_engine_core::Role;
 use trine_platform::BoxStream;
 use trine_protocol::{Epoch, NodeName, Position};
@@ -20,6 +20,9 @@ use crate::shared::{Waiter, primary_permit};
 /// A standby looks at its replay at this interval, and answers after so many looks in any case. Timers round
 /// up to the next millisecond.
 const POLLS: (Duration, usize) = (Duration::from_micros(50), 10);
+
+/// How long a question to the primary waits for the readers that the one before has led it to expect.
+const FILL_TIMEOUT: Duration = Duration::from_micros(500);
 
 /// A lost machine sends no reset. After this time, the question is repeated on a new stream.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
@@ -68,8 +71,12 @@ async fn keep_asking(
     is_primary: bool,
     mut queue: mpsc::UnboundedReceiver<Waiter>,
 ) {
-    let (mut waiters, mut stream) = (Vec::new(), None);
+    let (mut waiters, mut stream, mut expected) = (Vec::new(), None, 0);
     while !waiters.is_empty() || queue.recv_many(&mut waiters, 1).await > 0 {
+        // A question costs the same for one reader as for thirty.
+        let fill =
+            async { while waiters.len() < expected && queue.recv_many(&mut waiters, expected).await > 0 {} };
+        let _ = timeout(FILL_TIMEOUT, fill).await;
         waiters.extend(std::iter::from_fn(|| queue.try_recv().ok()));
         waiters.retain(|(_, tell)| !tell.is_closed());
         let Some(wanted) = waiters.iter().map(|(wanted, _)| *wanted).min() else { continue };
@@ -92,8 +99,15 @@ async fn keep_asking(
             stream = Some(open);
             io::Result::Ok(Some(answer).filter(|at| at.epoch != Epoch::ZERO))
         };
+        let asked = Instant::now();
         match timeout(node.clock.patient(ANSWER_TIMEOUT), question).await {
             Ok(Ok(Some(at))) => {
+                if is_primary {
+                    // The slowest quarter is not waited for, and neither is anybody with one or two readers.
+                    expected = (waiters.len() + queue.len()) * 3 / 4;
+                } else {
+                    node.routes.strong.shown.lock().insert(whom.clone(), (asked, at));
+                }
                 for (_, tell) in waiters.extract_if(.., |(wanted, _)| *wanted <= at) {
                     let _ = tell.send(at);
                 }

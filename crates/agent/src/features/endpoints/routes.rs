@@ -10,7 +10,7 @@ use trine_endpoint::{Destination, EndpointLimits, MoveCounts, Route, Target, Wir
 use trine_protocol::{ClusterState, Epoch, Moment, NodeName, SiteStage};
 
 use super::Context;
-use crate::shared::{Core, RouteTable, is_readable, is_strong, lag_seconds};
+use crate::shared::{Core, RouteTable, is_readable, lag_seconds};
 
 /// How long the controller's last reports are used when it no longer answers.
 const MAX_VIEW_AGE: Duration = Duration::from_secs(30);
@@ -72,9 +72,7 @@ pub(crate) async fn run_router(node: Arc<Context>) {
 /// Gives the endpoints their limits, unless these are still `last`.
 fn update_limits(node: &Context, last: &mut Option<EndpointLimits>) {
     let config = node.config();
-    // The node loads a specification only later, and by then a promoted site may have acknowledged commits.
-    let is_wanted = config.reads_strongly() || is_strong(&node.state().specification.values);
-    let wait_ms = if is_wanted { config.get(WAIT_MS) } else { 0 };
+    let wait_ms = if node.reads_strongly() { config.get(WAIT_MS) } else { 0 };
     node.routes.strong.wait_ms.store(wait_ms, Ordering::SeqCst);
     let mut limits = config.endpoint.limits();
     let stays_closed =
@@ -164,7 +162,7 @@ fn route_readers(node: &Context, on_primary: &mut Option<(Epoch, Moment)>) {
         && let Some(primary) = state.primary().map(|name| target(node, name))
     {
         // A second of lag brings strong readers here, and must not end their transactions later.
-        let may_stay = |at| now.since(at) < RETURN_TIMEOUT || node.config().reads_strongly();
+        let may_stay = |at| now.since(at) < RETURN_TIMEOUT || node.reads_strongly();
         if targets.contains(&primary) {
             *on_primary = Some((state.epoch, now));
         } else if on_primary.is_some_and(|(epoch, at)| epoch == state.epoch && may_stay(at))
@@ -260,7 +258,7 @@ fn reader_route(node: &Context, leaving: &[Target]) -> Route {
                 || is_avoided(&state, name)
                 || !node.paths.takes_sessions(name)
                 || leaving.contains(&target)
-                || node.routes.strong.behind.borrow().contains(name)
+                || node.routes.strong.behind.borrow().contains_key(name)
             {
                 spare.push(target.clone());
             }

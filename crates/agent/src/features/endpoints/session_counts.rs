@@ -1,4 +1,4 @@
-//! Counts clients' sessions by their addresses.
+//! Counts clients' sessions by their addresses, and by their databases.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -6,6 +6,7 @@ use std::sync::OnceLock;
 
 use trine_api::{Sessions, SessionsFrom};
 use trine_endpoint::Endpoint;
+use trine_protocol::NodeName;
 
 use super::Context;
 
@@ -16,6 +17,15 @@ const MAX_ADDRESSES: usize = 10;
 pub(crate) fn sessions(node: &Context) -> Sessions {
     let clients = |endpoint: &OnceLock<Endpoint>| endpoint.get().map(Endpoint::clients).unwrap_or_default();
     count([&node.ports.writer, &node.ports.reader, &node.ports.instance].map(clients))
+}
+
+/// The sessions of this node's reader endpoint, for each node whose database has some.
+pub(crate) fn readers(node: &Context) -> BTreeMap<NodeName, usize> {
+    let at = |name: &NodeName| {
+        let sessions = node.ports.reader.get()?.sessions_of(&super::target(node, name));
+        (sessions > 0).then(|| (name.clone(), sessions))
+    };
+    node.state().members.keys().filter_map(at).collect()
 }
 
 /// Counts the sessions at the writer, the reader and the instance endpoint.

@@ -2,15 +2,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::AsyncReadExt;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use trine_endpoint::{Destination, Dialer, EndpointKind, Route, Target};
 use trine_engine_core::{ProcessState, Role};
-use trine_protocol::Epoch;
+use trine_protocol::{Epoch, Position};
 
 use super::Context;
 use super::dial::NodeDialer;
 use super::routes::{is_relieved_of_readers, run_router};
 use super::serve::{SessionPreface, SourceEndpoint, serve};
+use super::strong_reads::await_commits;
 use crate::failover::reconciler::run_reconciler;
 use crate::failover::run_inspector;
 use crate::runtime::report::{own_report, run_reporter};
@@ -133,4 +134,34 @@ async fn a_standby_in_an_avoided_zone_gets_readers_only_while_there_is_no_other(
         ["n1", "n3"].map(|n| is_relieved_of_readers(&t.node, &t.node.endpoints.routes, &name(n))),
         [true, false]
     );
+}
+
+/// Waits at the primary n1 for the standby n2, which does not answer. Returns whether it has all commits.
+async fn awaits_n2(t: &TestNode, connected: Instant) -> (bool, Duration) {
+    let (began, n2) = (Instant::now(), Target::Remote(name("n2")));
+    let waited = await_commits(&t.node.endpoints, &n2, connected, Duration::from_millis(300)).await;
+    (waited.is_ok(), began.elapsed())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_standbys_position_counts_only_for_older_connections_and_in_its_epoch() {
+    let t = TestNode::new("n1").await;
+    t.lead(5).await;
+    let (asked, moment) = (Instant::now(), Duration::from_millis(1));
+    for (epoch, connected, counts) in
+        [(5, asked - moment, true), (5, asked, false), (4, asked - moment, false)]
+    {
+        let shown = Position { epoch: Epoch(epoch), offset: u64::MAX };
+        t.node.endpoints.routes.strong.shown.lock().insert(name("n2"), (asked, shown));
+        assert_eq!(awaits_n2(&t, connected).await.0, counts, "{epoch}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_first_reader_waits_long_for_a_standby_that_is_behind() {
+    let t = TestNode::new("n1").await;
+    t.lead(5).await;
+    let [first, second] = [awaits_n2(&t, Instant::now()).await, awaits_n2(&t, Instant::now()).await];
+    assert!(!first.0 && first.1 >= Duration::from_millis(300), "{first:?}");
+    assert!(!second.0 && second.1 < Duration::from_millis(100), "{second:?}");
 }

@@ -62,8 +62,14 @@ pub(crate) fn replica_statuses(node: &Context) -> Vec<ReplicaStatus> {
     }
     let since_upgrade =
         node.registry.converted_at.borrow().filter(|_| state.is_open()).map(|at| now.since(at));
+    let is_undecided = node.reads_strongly() && node.config().chosen_strong_reads().is_none();
     let status = |registration: &Registration| {
         let mut status = registration.status(now, max_lag);
+        if is_undecided {
+            status
+                .problem
+                .get_or_insert_with(|| format!("it gets no readers: {}", trine_config::REPLICA_CHOICE));
+        }
         // Its log has ended, and with it the changes of passwords and rights.
         let is_older = |age: f64| since_upgrade.is_some_and(|since| age > since.as_secs_f64());
         if status.state == ReplicaState::Serving && status.staleness_seconds.is_some_and(is_older) {

@@ -79,7 +79,7 @@ fn report_lost(node: &Context, lost: &mut BTreeSet<NodeName>) {
 fn publish(node: &Context) -> bool {
     let statuses = replica_statuses(node);
     // They get their log through the store, too late for strong readers.
-    let serve = !node.config().reads_strongly();
+    let serve = !node.reads_strongly();
     let routed =
         statuses.iter().map(|s| RoutedReplica { name: s.name.clone(), is_open: serve && s.weight > 0.0 });
     let routed: Vec<RoutedReplica> = routed.collect();

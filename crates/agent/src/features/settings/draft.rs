@@ -44,8 +44,8 @@ impl Draft {
         };
         draft.change_values(specification, asked)?;
         draft.change_rules(state)?;
-        if draft.after.config.reads_strongly()
-            && !draft.before.config.reads_strongly()
+        if draft.after.config.chosen_strong_reads() == Some(true)
+            && draft.before.config.chosen_strong_reads() != Some(true)
             && state.site().is_some_and(|site| !site.admits_writers())
         {
             return Err(format!(

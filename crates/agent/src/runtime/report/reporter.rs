@@ -173,6 +173,7 @@ pub(crate) fn own_report(node: &Node) -> FullReport {
         status,
         rollout,
         readable,
+        readers: crate::features::endpoints::readers(&node.endpoints),
         is_replay_stuck,
         disks,
         replacement,
