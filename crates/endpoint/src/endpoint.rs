@@ -148,7 +148,7 @@ impl Endpoint {
             tokio::select! {
                 biased;
                 () = shutdown.cancelled() => break,
-                _ = orders.changed() => is_closing = orders.borrow().is_closing,
+                _ = orders.changed() => is_closing = orders.borrow().closing.is_some(),
                 changed = routes.changed() => match changed {
                     Ok(()) => {
                         let now = routes.borrow_and_update();

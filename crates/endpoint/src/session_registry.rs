@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, watch};
+use tokio::time::Instant;
 use trine_protocol::Epoch;
 
 use crate::Target;
@@ -26,7 +28,7 @@ pub(crate) struct Orders {
     /// Idle sessions leave the primary of this epoch after their capture.
     pub(crate) release: Option<Epoch>,
     /// For that, a session must have made no request for so long.
-    pub(crate) idle_time: std::time::Duration,
+    pub(crate) idle_time: Duration,
     /// Where the active sessions of this epoch's primary log in after their capture.
     pub(crate) successor: Option<(Epoch, Target)>,
     /// The number of the grace period, in which transactions, cursors and locks may end before a pause
@@ -34,8 +36,12 @@ pub(crate) struct Orders {
     pub(crate) grace: u64,
     /// No pause waits for those that have outlasted the grace period.
     pub(crate) is_grace_over: bool,
-    /// Each session ends after its transaction.
-    pub(crate) is_closing: bool,
+    /// The epoch whose pause has been interrupted, and how often.
+    pub(crate) interludes: Option<(Epoch, u32)>,
+    /// Each session publishes its [`Activity`] for each new number.
+    pub(crate) look: u64,
+    /// Each session ends after its transaction, once it has made no request for this time.
+    pub(crate) closing: Option<Duration>,
     /// For each new number, paused listeners fetch their last notifications.
     pub(crate) settlement: u64,
     /// Sessions leave these databases, and no new ones go there.
@@ -110,6 +116,16 @@ pub(crate) enum Hold {
     Killed,
 }
 
+/// What a session was doing when it last looked at its orders, and when its client's last request came.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Activity {
+    /// The database works on the request.
+    Running(Instant),
+    /// The session has a transaction, a cursor or a lock, and waits for its client.
+    Open(Instant),
+    Other,
+}
+
 /// What a session that has logged in says about itself.
 pub(crate) struct SessionRecord {
     pub(crate) verdict: SessionVerdict,
@@ -118,6 +134,9 @@ pub(crate) struct SessionRecord {
     /// The survey that the verdict answers, and the last one that the session knows of.
     pub(crate) survey: u64,
     pub(crate) seen_survey: u64,
+    /// The last look that the session knows of.
+    pub(crate) seen_look: u64,
+    pub(crate) activity: Activity,
     /// The session waits for its capture, and not the capture for the session.
     pub(crate) is_resting: bool,
     /// The session is paused until it moves or ends.
@@ -156,6 +175,8 @@ pub(crate) struct Records {
     next: u64,
     pub(crate) open: BTreeMap<u64, SessionRecord>,
     pub(crate) counts: MoveCounts,
+    /// The sessions that a closing endpoint has ended between two transactions.
+    pub(crate) closed: usize,
 }
 
 pub(crate) struct SessionRegistry {

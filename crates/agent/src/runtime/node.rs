@@ -140,7 +140,7 @@ impl Node {
         let (connections, diagnostics) = (engine.clone(), engine.clone());
         let events = context!(events::Context { log: setup.events });
         let endpoints = context!(endpoints::Context { ports: Default::default() }
-            connections, sessions, routes, paths, registry, voter);
+            connections, sessions, switchover, routes, paths, registry, voter);
         let notifications =
             context!(notifications::Context { notifier: setup.notifier } investigation, events);
         let upgrade = context!(upgrade::Context { upgrades: setup.upgrades, checkpoint: checkpoint(&engine) }
@@ -180,7 +180,7 @@ impl Node {
             replacement: context!(replacement::Context {} investigation, reports, restart),
             replicas: context!(replicas::Context {} registry, routes, secrets),
             settings: context!(settings::Context { files: Default::default() }
-                diagnostics, parameters, rollout, restart, rotation, upgrade),
+                diagnostics, parameters, rollout, restart, endpoints, rotation, upgrade),
             slowness: context!(slowness::Context { slow_successor: watch::Sender::default() }
                 operations, latencies, paths, reports, voter),
             core,

@@ -7,7 +7,9 @@ use tokio::time::{Instant, sleep, timeout};
 use trine_protocol::Epoch;
 
 use super::Endpoint;
-use crate::session_registry::{Hold, MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict};
+use crate::session_registry::{
+    Activity, Hold, MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict,
+};
 use crate::{Target, Unmovable, WireProtocol};
 
 /// How long a survey waits for transactions to end, and for the database's answers.
@@ -19,6 +21,13 @@ const FEW_SESSIONS: usize = 32;
 /// About what the preparation of one session takes. A session that would be back before all are prepared
 /// stays: its new login would cost more than its end.
 const PREPARE_TIME: Duration = Duration::from_millis(4);
+
+/// How long sessions may take in a pause to say what they are doing. One that is being captured says nothing.
+const LOOK_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// A client that has just had an answer is likely to send more, and no pool checks a connection in between.
+/// So a closing endpoint waits for a lull of this length in each session, and looks so many times.
+const LULL: (Duration, usize) = (Duration::from_millis(100), 20);
 
 async fn until(is_done: impl Fn() -> bool) {
     let mut pause = Duration::from_millis(1);
@@ -87,11 +96,48 @@ impl Endpoint {
         late()
     }
 
-    /// Undoes [`Self::prepare`] and [`Self::log_in_ahead`].
+    /// Whether a session has a transaction, a cursor or a lock, and has had no request for `time`. In a
+    /// pause, its client may be waiting for another session.
+    pub async fn has_stalled(&self, time: Duration) -> bool {
+        self.look(LOOK_TIMEOUT).await;
+        self.shared.sessions.count(|r| matches!(r.activity, Activity::Open(at) if at.elapsed() >= time)) > 0
+    }
+
+    /// Call this before the route interrupts the pause of `epoch`. Sessions with open transactions then still
+    /// stop at their ends.
+    pub fn announce_interlude(&self, epoch: Epoch) {
+        self.shared.sessions.orders.send_modify(|orders| {
+            let before = orders.interludes.filter(|(of, _)| *of == epoch).map_or(0, |(_, count)| count);
+            orders.interludes = Some((epoch, before + 1));
+        });
+    }
+
+    /// The request that has been running for the longest time, with its beginning.
+    pub async fn oldest_request(&self) -> Option<(Instant, SessionVerdict)> {
+        self.look(SURVEY_TIMEOUT).await;
+        let records = self.shared.sessions.records();
+        let running = records.open.values().filter_map(|record| match record.activity {
+            Activity::Running(at) => Some((at, &record.verdict)),
+            _ => None,
+        });
+        running.min_by_key(|(at, _)| *at).map(|(at, verdict)| (at, verdict.clone()))
+    }
+
+    /// Brings the records up to date. Sessions don't write them for each request, which would cost a lock.
+    async fn look(&self, limit: Duration) {
+        let sessions = &self.shared.sessions;
+        sessions.orders.send_modify(|orders| orders.look += 1);
+        let look = sessions.orders.borrow().look;
+        let is_due = |record: &SessionRecord| record.seen_look < look && record.target.is_some();
+        let _ = timeout(limit, until(|| sessions.count(is_due) == 0)).await;
+    }
+
+    /// Undoes [`Self::prepare`], [`Self::log_in_ahead`] and [`Self::announce_interlude`].
     pub fn call_off(&self) {
         let undo = |orders: &mut Orders| {
             orders.release.take().is_some()
                 | orders.successor.take().is_some()
+                | orders.interludes.take().is_some()
                 | (take(&mut orders.grace) > 0)
         };
         self.shared.sessions.orders.send_if_modified(undo);
@@ -150,9 +196,22 @@ impl Endpoint {
 
     /// Closes the port, and ends each session after its transaction. Returns when all have ended.
     pub async fn close(&self) {
-        let sessions = &self.shared.sessions;
-        sessions.orders.send_modify(|orders| orders.is_closing = true);
-        until(|| self.shared.loads.counts().is_empty()).await;
+        let is_empty = || self.shared.loads.counts().is_empty();
+        for lull in std::iter::repeat_n(LULL.0, LULL.1) {
+            self.shared.sessions.orders.send_modify(|orders| orders.closing = Some(lull));
+            if timeout(lull / 2, until(is_empty)).await.is_ok() {
+                break;
+            }
+        }
+        self.shared.sessions.orders.send_modify(|orders| orders.closing = Some(Duration::ZERO));
+        until(is_empty).await;
+    }
+
+    /// The number of sessions that [`Self::close`] has ended, and the number that it still waits for.
+    #[must_use]
+    pub fn closed_and_left(&self) -> (usize, usize) {
+        let records = self.shared.sessions.records();
+        (records.closed, records.open.len())
     }
 
     /// The sessions that have logged in at `target`.

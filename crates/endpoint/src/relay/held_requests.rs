@@ -115,6 +115,7 @@ impl Relay<'_> {
         let read = ready!(self.client.poll_read_into(cx, &mut buf));
         let bytes = read.ok().and_then(|len| buf.get(..len)).filter(|bytes| !bytes.is_empty());
         self.hold_bytes(bytes.ok_or(SessionEnd::Client)?);
+        self.last_request = Some(Instant::now());
         Poll::Ready(Ok(()))
     }
 

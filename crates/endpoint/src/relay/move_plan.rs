@@ -37,6 +37,8 @@ pub(super) struct MovePlan {
     /// lock, too.
     rested: u64,
     cleared: u64,
+    /// The last interlude that the session sits out.
+    sits_out: u32,
     pub(super) is_paused: bool,
     pub(super) is_leaving: bool,
 }
@@ -68,6 +70,16 @@ impl MovePlan {
     /// Whether the session has had a transaction, a cursor or a lock since the grace period began.
     pub(super) fn is_late(&self, orders: &Orders) -> bool {
         self.cleared < orders.grace && (self.rested < orders.grace || self.is_holding())
+    }
+
+    /// Whether the session stays paused although the pause has been interrupted `interludes` times. One that
+    /// has had a transaction open since the interlude before does: its next transaction could stall the pause
+    /// again. It runs in a later one, because a pool may have lent it to a client that others wait for.
+    pub(super) fn sits_out(&mut self, interludes: u32, is_open: bool) -> bool {
+        if is_open || interludes == 0 {
+            self.sits_out = if interludes == 0 { 0 } else { interludes + 1 };
+        }
+        (1..=self.sits_out).contains(&interludes)
     }
 
     pub(super) fn captured(&self, sent: u64) -> Option<Captured> {
@@ -135,6 +147,15 @@ mod tests {
             (plan.next(10, &orders), plan.obstacle(10)),
             (Some(MoveStep::Capture), Some(Unmovable::Busy))
         );
+    }
+
+    #[test]
+    fn a_session_sits_out_the_interlude_after_its_transaction_and_none_after_a_call_off() {
+        let mut plan = MovePlan::default();
+        let steps =
+            [(0, true), (1, false), (1, true), (2, false), (3, false), (3, true), (0, false), (1, false)];
+        let paused = steps.map(|(interludes, is_open)| plan.sits_out(interludes, is_open));
+        assert_eq!(paused, [false, false, true, true, false, true, false, false]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::login_ahead::LoginAhead;
 use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
 use crate::session_refusal::SessionRefusal;
-use crate::session_registry::{Hold, Orders, RegisteredSession, SessionRecord, SessionVerdict};
+use crate::session_registry::{Activity, Hold, Orders, RegisteredSession, SessionRecord, SessionVerdict};
 use crate::session_state::{DumpStep, MoveError};
 use crate::shared::EndpointContext;
 use crate::tracker::Tracker;
@@ -81,6 +81,8 @@ impl<'a, 'r> Mover<'a, 'r> {
             target: Some(monitor.target.clone()),
             survey: plan.survey,
             seen_survey: plan.survey,
+            seen_look: 0,
+            activity: Activity::Other,
             is_resting: false,
             is_parked: false,
             stays: false,
@@ -159,9 +161,13 @@ impl<'a, 'r> Mover<'a, 'r> {
         };
         let orders = self.monitor.orders.borrow().clone();
         self.join_dump()?;
-        if orders.is_closing {
+        if orders.closing.is_some_and(|lull| self.relay.last_request.is_none_or(|at| at.elapsed() >= lull)) {
             return self.close().await;
         }
+        let is_idle = self.relay.is_replication() || self.relay.tracker.as_ref().is_none_or(Tracker::is_idle);
+        let is_open = (!is_idle || self.plan.is_holding()) && self.relay.awaits_client();
+        let interludes = orders.interludes.filter(|(epoch, _)| *epoch == self.monitor.began.epoch);
+        let drain = self.plan.sits_out(interludes.map_or(0, |(_, count)| count), is_open) || drain;
         self.ahead.take_if(|ahead| orders.successor.as_ref().is_none_or(|(epoch, _)| *epoch != ahead.epoch));
         let is_behind = self.relay.is_behind();
         self.plan.observe(drain, is_behind || orders.leaving.contains(&self.monitor.target), &orders);
@@ -171,7 +177,6 @@ impl<'a, 'r> Mover<'a, 'r> {
         if is_behind && matches!(self.plan.captured(sent), Some(Captured::Stuck(_))) {
             return Err(SessionEnd::Stale);
         }
-        let is_idle = self.relay.is_replication() || self.relay.tracker.as_ref().is_none_or(Tracker::is_idle);
         if is_idle {
             self.plan.rest(sent, &orders);
         }
@@ -195,7 +200,12 @@ impl<'a, 'r> Mover<'a, 'r> {
         if step.is_some() {
             self.hold();
         }
-        self.publish(step, &orders);
+        let activity = match self.relay.last_request.filter(|_| step.is_none()) {
+            Some(at) if is_open => Activity::Open(at),
+            Some(at) if !is_idle && !self.relay.awaits_client() => Activity::Running(at),
+            _ => Activity::Other,
+        };
+        self.publish(step, activity, &orders);
         if !drain || next.is_some() || step.is_some() {
             self.relay.busy.set(step != Some(MoveStep::Park));
         }
@@ -242,6 +252,7 @@ impl<'a, 'r> Mover<'a, 'r> {
     async fn close(&mut self) -> Result<(), SessionEnd> {
         (self.relay.drain, self.relay.wants_rest, self.relay.passes_at) = (true, true, None);
         if self.relay.is_resting() || self.relay.is_replication() {
+            self.shared.sessions.records().closed += 1;
             return Err(SessionEnd::Stopped);
         }
         self.forward().await
@@ -265,7 +276,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         Ok(())
     }
 
-    fn publish(&self, step: Option<MoveStep>, orders: &Orders) {
+    fn publish(&self, step: Option<MoveStep>, activity: Activity, orders: &Orders) {
         let (plan, captured) = (&self.plan, self.plan.captured(self.relay.up.sent));
         self.record.update(|record| {
             match captured {
@@ -275,6 +286,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             }
             (record.survey, record.seen_survey) = (plan.survey, orders.survey);
             (record.is_resting, record.is_parked) = (step.is_some(), step == Some(MoveStep::Park));
+            (record.seen_look, record.activity) = (orders.look, activity);
             record.is_late = plan.is_late(orders);
             record.stays = plan.is_leaving && matches!(captured, Some(Captured::Stuck(_)));
             record.settlement =

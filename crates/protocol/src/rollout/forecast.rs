@@ -100,5 +100,5 @@ fn report(state: &ClusterState, node: &NodeName, due: &BTreeMap<NodeName, Pendin
     let revision = wanted.revision_for(node);
     let restart = due.get(node).filter(|_| revision == wanted.revision).cloned();
     let turn = wanted.turn.as_ref().map_or(0, |turn| turn.number);
-    RolloutReport { revision, epoch: state.epoch, restart, rejected: None, turn }
+    RolloutReport { revision, epoch: state.epoch, restart, turn, ..RolloutReport::default() }
 }

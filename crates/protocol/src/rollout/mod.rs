@@ -146,6 +146,11 @@ impl Rollout<'_> {
                     self.end_epoch(because)?;
                 }
                 Some(PendingRestart::Database(because) | PendingRestart::Agent(because)) => {
+                    // A turn would hold up switchovers and repairs for as long as the client works.
+                    report
+                        .awaits
+                        .as_ref()
+                        .map_or(Ok(()), |work| wait(format!("{node} restarts after {work}")))?;
                     return give_turn(&self.admit(Disruption::Restart(node))?, node, because);
                 }
                 Some(PendingRestart::Later(_)) | None => {}

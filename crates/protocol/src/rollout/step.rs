@@ -16,6 +16,9 @@ pub struct RolloutReport {
     pub epoch: Epoch,
     /// What a reload could not change.
     pub restart: Option<PendingRestart>,
+    /// A client's work that a restart of the agent would cut off now.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub awaits: Option<String>,
     /// Why the node can't run the revision.
     pub rejected: Option<String>,
     /// The number of the last [`RestartTurn`](crate::RestartTurn) that the node has used or does not need.

@@ -11,6 +11,7 @@ mod instance;
 mod load_balancer;
 pub(crate) mod one_server;
 mod printed_uris;
+mod second_connections;
 mod strong_reads;
 mod top;
 

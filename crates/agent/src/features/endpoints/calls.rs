@@ -27,6 +27,9 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How long a node may take for an answer that needs no work.
 pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A transaction whose client has been silent for so long in a pause may be waiting for a paused session.
+pub(super) const STALL_TIME: Duration = Duration::from_millis(200);
+
 /// After these times, an announced stop of a primary or a standby is forgotten.
 const PRIMARY_NOTICE: Duration = Duration::from_secs(20);
 const STANDBY_NOTICE: Duration = Duration::from_secs(7);
@@ -44,6 +47,10 @@ pub(crate) enum SessionCall {
     LogInAhead(Epoch),
     Prepare(Epoch),
     Pause(Epoch),
+    /// Whether an open transaction waits for its client.
+    HasStalled,
+    /// Lets the sessions go on until the next `Pause`, except those that have stalled the last one.
+    Interlude(Epoch),
     Settle {
         epoch: Epoch,
         listeners: usize,
@@ -54,6 +61,7 @@ pub(crate) enum SessionCall {
     ConfirmListener(Epoch),
     PasswordHashes(String),
     HiddenState,
+    RunsDdl,
     CancelKey(Vec<u8>),
     /// The sessions of these nodes' databases.
     Survey(Vec<NodeName>),
@@ -117,10 +125,13 @@ pub(crate) async fn answer_session_call(
         return Err(CallRefused::Unavailable("the endpoints are not open".to_owned()));
     };
     let (routes, failed) = (&node.routes, |error: EngineError| CallRefused::Failed(error.chain()));
+    let is_meant =
+        |notice: &HandOverNotice, epoch| notice.epoch == epoch && notice.nodes.first() == Some(from);
     let announced = |epoch| {
         let notice = routes.notices.borrow().hand_over.clone();
-        let is_meant = |notice: &HandOverNotice| notice.epoch == epoch && notice.nodes.first() == Some(from);
-        notice.filter(is_meant).ok_or_else(|| CallRefused::Failed("no hand-over is under way".to_owned()))
+        notice
+            .filter(|notice| is_meant(notice, epoch))
+            .ok_or_else(|| CallRefused::Failed("no hand-over is under way".to_owned()))
     };
     match call {
         SessionCall::Announce { epoch, is_switchover } => {
@@ -151,6 +162,14 @@ pub(crate) async fn answer_session_call(
             pause_own_sessions(node, epoch).await;
             return response_body(&writer.listeners());
         }
+        SessionCall::HasStalled => return response_body(&writer.has_stalled(STALL_TIME).await),
+        // The router calls a hand-over off under the same lock, so no interlude is left behind.
+        SessionCall::Interlude(epoch) => routes.notices.send_modify(|notices| {
+            if let Some(notice) = notices.hand_over.as_mut().filter(|notice| is_meant(notice, epoch)) {
+                writer.announce_interlude(epoch);
+                notice.is_paused = false;
+            }
+        }),
         SessionCall::Settle { epoch, listeners } => {
             announced(epoch)?;
             // The gate of an epoch that has begun may have let a client through.
@@ -183,6 +202,10 @@ pub(crate) async fn answer_session_call(
                 Some(sessions) => sessions.hidden_state().await.map_err(failed)?,
                 None => Vec::new(),
             });
+        }
+        SessionCall::RunsDdl => {
+            let Some(checks) = &node.switchover else { return response_body(&false) };
+            return response_body(&checks.running_ddl(ANSWER_TIMEOUT).await.map_err(failed)?.is_some());
         }
         SessionCall::CancelKey(key) => {
             return response_body(&writer.cancel(&key).or_else(|| reader.cancel(&key)));

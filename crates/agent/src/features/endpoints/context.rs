@@ -4,7 +4,7 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 
 use trine_endpoint::Endpoint;
-use trine_engine_core::{ClientSessions, Connections};
+use trine_engine_core::{ClientSessions, Connections, SwitchoverChecks};
 
 use crate::features::replicas::ReplicaRegistry;
 use crate::shared::{Core, LocalVoter, PathTable, RouteTable, deref_to_core};
@@ -14,6 +14,7 @@ pub(crate) struct Context {
     pub(crate) ports: ClientPorts,
     pub(crate) connections: Arc<dyn Connections>,
     pub(crate) sessions: Option<Arc<dyn ClientSessions>>,
+    pub(crate) switchover: Option<Arc<dyn SwitchoverChecks>>,
     pub(crate) routes: Arc<RouteTable>,
     pub(crate) paths: Arc<PathTable>,
     /// The read replicas that report to this node.

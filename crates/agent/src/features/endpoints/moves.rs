@@ -9,13 +9,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use trine_endpoint::{Endpoint, MoveCounts, WireProtocol};
-use trine_protocol::{Epoch, NodeName};
+use trine_protocol::{Change, Epoch, EventKind, Evidence, NodeName};
 
 use super::Context;
 use super::calls::{
-    ANSWER_TIMEOUT, EndingSession, PREPARE_TIMEOUT, SessionCall, ask, ask_all, members, pause_own_sessions,
+    ANSWER_TIMEOUT, EndingSession, PREPARE_TIMEOUT, STALL_TIME, SessionCall, ask, ask_all, members,
+    pause_own_sessions,
 };
 use super::routes::{coordinates_moves, wire};
 
@@ -34,7 +35,14 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(20);
 const STOP_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long an agent that stops waits for the transactions of its own endpoints. Writes go on meanwhile.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// In the first second, busy sessions may still begin new ones.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(6);
+
+/// How long consensus may take to record what a stop has done to the sessions.
+const EVENT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a pause is interrupted when it has stalled.
+const INTERLUDE: Duration = Duration::from_millis(100);
 
 /// The sessions of all endpoints are paused.
 pub(crate) struct PausedSessions {
@@ -73,10 +81,32 @@ async fn drain(node: &Context, epoch: Epoch, is_switchover: bool, limit: Duratio
     let patience = if is_urgent { PREPARE_TIMEOUT } else { RELEASE_TIMEOUT };
     let (_, late) = ask_all::<Option<usize>>(node, &told, &SessionCall::Prepare(epoch), patience).await;
     let is_partial = late.into_iter().flatten().any(|sessions| sessions > 0);
-    let paused = join_all(all.iter().map(|name| pause(node, name, epoch, told.contains(name), limit)));
     let since = Instant::now();
+    let paused = async {
+        loop {
+            let paused =
+                join_all(all.iter().map(|name| pause(node, name, epoch, told.contains(name), limit)));
+            tokio::select! {
+                listeners = paused => return listeners,
+                // A transaction that begins in the last interlude still gets most of the limit.
+                Ok(()) = timeout_at(since + limit * 2 / 5, stall(node, &told)) => {}
+            }
+            tracing::info!("a transaction may be waiting for a paused session: the pause is interrupted");
+            ask_all::<()>(node, &told, &SessionCall::Interlude(epoch), ANSWER_TIMEOUT).await;
+            sleep(INTERLUDE).await;
+        }
+    };
     let listeners = timeout(limit, paused).await.ok()?.into_iter().fold(0, usize::saturating_add);
     Some(PausedSessions { since, is_partial, epoch, told, listeners })
+}
+
+/// Returns when a client keeps a transaction open without using it. Some applications then wait for a second
+/// connection, which the pause holds, perhaps on another node.
+async fn stall(node: &Context, told: &[NodeName]) {
+    sleep(STALL_TIME).await;
+    while !ask_all::<bool>(node, told, &SessionCall::HasStalled, ANSWER_TIMEOUT).await.1.contains(&true) {
+        sleep(STALL_TIME).await;
+    }
 }
 
 /// Pauses the sessions of one node's endpoints, and returns the number of their listeners.
@@ -106,6 +136,17 @@ pub(crate) async fn close_endpoints(node: &Context) -> bool {
     let open = || [&all.writer, &all.reader, &all.instance].into_iter().filter_map(OnceLock::get);
     let had_sessions = open().any(|endpoint| endpoint.counters().snapshot().open > 0);
     let _ = timeout(CLOSE_TIMEOUT, join_all(open().map(Endpoint::close))).await;
+    let (closed, left) = open().map(Endpoint::closed_and_left).fold((0, 0), |a, b| (a.0 + b.0, a.1 + b.1));
+    if closed + left > 0 {
+        // The counters of this process end with it.
+        let text = format!(
+            "the sessions at the endpoints of {}, whose agent stops: {closed} ended between transactions, \
+             {left} cut off",
+            node.me()
+        );
+        let event = Change::RecordEvent { kind: EventKind::Notification, text, evidence: Evidence::new() };
+        let _ = timeout(EVENT_TIMEOUT, node.propose(event)).await;
+    }
     had_sessions
 }
 

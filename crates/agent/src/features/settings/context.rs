@@ -7,7 +7,7 @@ use trine_engine_core::{Diagnostics, ServerParameters};
 use trine_protocol::RolloutReport;
 
 use super::files::FileComparison;
-use crate::features::{rotation, upgrade};
+use crate::features::{endpoints, rotation, upgrade};
 use crate::restart::RestartReason;
 use crate::shared::{Core, deref_to_core};
 
@@ -21,6 +21,7 @@ pub(crate) struct Context {
     pub(crate) rollout: watch::Sender<RolloutReport>,
     /// Set when the agent has to restart.
     pub(crate) restart: watch::Sender<Option<RestartReason>>,
+    pub(crate) endpoints: Arc<endpoints::Context>,
     pub(crate) rotation: Arc<rotation::Context>,
     pub(crate) upgrade: Arc<upgrade::Context>,
 }

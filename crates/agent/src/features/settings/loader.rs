@@ -17,6 +17,7 @@ use trine_protocol::{
 use super::Context;
 use super::trial::RevisionTrial;
 use crate::errors::AgentError;
+use crate::features::endpoints::LongStatements;
 use crate::features::upgrade::{due_order, unusable_turn};
 use crate::installed::probe;
 
@@ -64,6 +65,7 @@ struct Loader {
     refusal: Option<(u64, String)>,
     /// The untried revision that has changed the database's settings while clients could work.
     proves_with_client: Option<u64>,
+    statements: LongStatements,
 }
 
 /// Never returns.
@@ -80,6 +82,7 @@ pub(crate) async fn run_loader(node: Arc<Context>, disk: Arc<dyn Disk>, stored: 
         trial,
         refusal: None,
         proves_with_client: None,
+        statements: LongStatements::default(),
     };
     loop {
         let state = states.borrow_and_update().clone();
@@ -87,7 +90,11 @@ pub(crate) async fn run_loader(node: Arc<Context>, disk: Arc<dyn Disk>, stored: 
         let mut is_busy = false;
         // After a start, the state may be older than what this node has already loaded.
         if !state.specification.is_unused() && wanted.version >= loader.stored.version {
-            let report = loader.look(&state, wanted).await;
+            let mut report = loader.look(&state, wanted).await;
+            match report.as_mut().filter(|r| matches!(r.restart, Some(PendingRestart::Agent(_)))) {
+                Some(report) => report.awaits = loader.statements.awaited(&node.endpoints).await,
+                None => loader.statements = LongStatements::default(),
+            }
             is_busy = report.as_ref().is_none_or(|r| r.restart.is_some() || r.rejected.is_some())
                 || state.specification.ahead.contains_key(node.me());
             if report.is_some_and(|report| node.rollout.send_replace(report.clone()) != report) {

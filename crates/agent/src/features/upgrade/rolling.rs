@@ -2,9 +2,10 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use trine_api::{UpgradeOrder, UpgradeStage};
 use trine_config::EngineKind;
 use trine_platform::{ConfiguredProgram, Disk, error_chain};
@@ -13,8 +14,8 @@ use trine_protocol::{
 };
 
 use super::state::RESTARTED_FILE;
-use super::versions::{check_restart, installed, own_versions};
-use super::{Context, advance, edit_for, revise, serves, until};
+use super::versions::{check_restart, installed, is_new_series, own_versions};
+use super::{Context, POLL_INTERVAL, advance, edit_for, revise, serves, until};
 use crate::restart::RestartReason;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -93,7 +94,7 @@ async fn report_back(node: &Context, order: &UpgradeOrder) {
     revise(node, order, edit).await;
 }
 
-/// Installs, and orders the restart. False: the restart would change nothing.
+/// Installs, and restarts what has changed. Returns whether this is the agent.
 async fn restart(node: &Context, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> Result<bool, String> {
     let may_restart = || has_turn(node, &node.state()) || is_too_old_to_follow(node);
     until(&may_restart).await;
@@ -121,16 +122,29 @@ async fn restart(node: &Context, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> 
     if !revise(node, order, announce).await || !(versions.trine.differs || versions.database.differs) {
         return Ok(false);
     }
-    let _ = timeout(OPEN_TIMEOUT, until(|| node.state().is_open())).await;
-    // The installation may have taken long, and another node may be lost by now.
-    let mut permit = None;
-    until(|| {
-        let state = node.state();
-        let keeps_turn = has_turn(node, &state) && unusable_turn(node, &state).is_none();
-        permit = admit(&state, &node.readiness(&state), Disruption::UseTurn(node.me())).ok();
-        is_too_old_to_follow(node) || (keeps_turn && permit.is_some())
-    })
-    .await;
+    // A volume is a part of the agent, and the engine reads engine.bin_dir only at the agent's start.
+    let (config, database) = (node.config(), &versions.database);
+    let keeps_agent = !versions.trine.differs
+        && config.volume.is_none()
+        && node.host.installed(node.state().level).await?.bin_dir == config.engine.bin_dir
+        && !is_new_series(config.engine.kind, &database.running, &database.installed);
+    if keeps_agent && is_too_old_to_follow(node) {
+        // This may be the former primary, which gets its permit once the others have reported the new epoch.
+        let _ = timeout(OPEN_TIMEOUT * 2, until(|| own_permit(node, &node.state()).is_some())).await;
+    }
+    let mut permit = await_permit(node).await;
+    // The order is void if an election comes between.
+    while keeps_agent && permit.is_some() && node.serving.epoch().is_none() {
+        let (before, began_ms) = (node.inspection.borrow().database_pid, node.clock.wall_ms());
+        node.order_database_restart(permit);
+        let _ = node.reconciler.subscribe().wait_for(|r| r.restart_ordered.is_none()).await;
+        if before.is_none() || node.inspection.borrow().database_pid != before {
+            node.upgrades.started_ms.store(began_ms, Ordering::Relaxed);
+            return Ok(false);
+        }
+        sleep(POLL_INTERVAL).await;
+        permit = await_permit(node).await;
+    }
     let (files, number) = (disk.clone(), order.number.to_string());
     let written = disk.blocking().run(move || files.write(RESTARTED_FILE, number.as_bytes())).await;
     written.map_err(|error| error_chain(&error))?;
@@ -140,4 +154,23 @@ async fn restart(node: &Context, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> 
         None => drop(node.restart.send_replace(Some(RestartReason::Ordered))),
     }
     Ok(true)
+}
+
+/// The installation may have taken long, and another node may be lost by now. `None`: this node is
+/// [too old to follow](is_too_old_to_follow).
+async fn await_permit(node: &Context) -> Option<DisruptionPermit> {
+    let _ = timeout(OPEN_TIMEOUT, until(|| node.state().is_open())).await;
+    let mut permit = None;
+    until(|| {
+        let state = node.state();
+        let keeps_turn = has_turn(node, &state) && unusable_turn(node, &state).is_none();
+        permit = own_permit(node, &state);
+        is_too_old_to_follow(node) || (keeps_turn && permit.is_some())
+    })
+    .await;
+    permit
+}
+
+fn own_permit(node: &Context, state: &ClusterState) -> Option<DisruptionPermit> {
+    admit(state, &node.readiness(state), Disruption::UseTurn(node.me())).ok()
 }

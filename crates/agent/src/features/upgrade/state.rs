@@ -1,5 +1,6 @@
 //! What a node knows about its own programs, and the records of an upgrade in consensus.
 
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
 
 use trine_engine_core::MajorUpgrade;
@@ -15,9 +16,10 @@ pub(crate) struct Upgrades {
     pub(crate) major: Option<Arc<dyn MajorUpgrade>>,
     /// False on a simulated machine.
     pub(crate) has_program: bool,
-    /// When the agent has started, in milliseconds since the Unix epoch.
-    pub(crate) started_ms: u64,
-    /// The content of [`RESTARTED_FILE`] at that time.
+    /// When the agent has started, or an upgrade has last restarted the database, in milliseconds since the
+    /// Unix epoch.
+    pub(crate) started_ms: AtomicU64,
+    /// The content of [`RESTARTED_FILE`] at the agent's start.
     pub(crate) restarted_for: u64,
     /// The program of a volume at that time. It can't be asked for its version.
     pub(crate) volume_program: OnceLock<String>,
@@ -32,7 +34,13 @@ impl Upgrades {
     ) -> Result<Self, DiskError> {
         let number = disk.read(RESTARTED_FILE)?.and_then(|text| serde_json::from_slice(&text).ok());
         let restarted_for = number.unwrap_or(0);
-        Ok(Self { major, has_program, started_ms, restarted_for, volume_program: OnceLock::new() })
+        Ok(Self {
+            major,
+            has_program,
+            started_ms: started_ms.into(),
+            restarted_for,
+            volume_program: OnceLock::new(),
+        })
     }
 }
 

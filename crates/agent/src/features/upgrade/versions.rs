@@ -3,6 +3,7 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 
 use trine_api::{NodeVersions, ProgramVersions};
 use trine_clone::CloneFolder;
@@ -49,7 +50,7 @@ pub(crate) async fn own_versions(
     let changed_ms =
         |file: fs::Metadata| (file.ctime() * 1000 + file.ctime_nsec() / 1_000_000).cast_unsigned();
     let server = found.server.and_then(|server| fs::metadata(server).ok());
-    let is_new_server = server.map(changed_ms) > Some(node.upgrades.started_ms);
+    let is_new_server = server.map(changed_ms) > Some(node.upgrades.started_ms.load(Ordering::Relaxed));
     Ok(NodeVersions {
         trine: compare(agent, found.trine, is_new_agent),
         database: compare(running, found.database, is_new_server || found.bin_dir != config.engine.bin_dir),

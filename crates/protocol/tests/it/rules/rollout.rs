@@ -75,7 +75,7 @@ impl World {
         let rejected = (node.running.is_none() && value == BAD).then(|| "it does not start".to_owned());
         node.heard = (
             node.running.is_some(),
-            RolloutReport { revision, epoch: self.state.epoch, restart, rejected, turn },
+            RolloutReport { revision, epoch: self.state.epoch, restart, awaits: None, rejected, turn },
         );
     }
 
@@ -248,6 +248,17 @@ fn the_last_standby_is_not_taken() {
     assert!(matches!(world.next(), NextStep::Take(RolloutStep::Restart { .. })));
     world.state.paused = Some(String::new());
     assert!(world.next().to_string().contains("paused"));
+}
+
+#[test]
+fn a_node_gets_no_turn_while_a_client_works_through_it() {
+    let mut world = World::new(&["new"], 0);
+    world.repeat(&[7, 6]);
+    world.look(1);
+    world.nodes[1].heard.1.awaits = Some("a statement".to_owned());
+    assert_eq!(world.next().to_string(), "n2 restarts after a statement");
+    world.look(1);
+    assert!(matches!(world.next(), NextStep::Take(RolloutStep::Restart { .. })));
 }
 
 #[test]
