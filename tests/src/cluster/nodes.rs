@@ -42,10 +42,10 @@ impl Node {
     /// Everything that the node's agent has logged and printed so far.
     #[must_use]
     pub fn agent_log(&self) -> String {
-        let logs = ["log/agent.log", "harness.log"]
-            .map(|log| fs::read(self.dir.join(log)).unwrap_or_default())
-            .concat();
-        String::from_utf8_lossy(&logs).into_owned()
+        // The agent's stderr, where the harness keeps it, also has all lines of its own log.
+        let log =
+            fs::read(self.dir.join("harness.log")).or_else(|_| fs::read(self.dir.join("log/agent.log")));
+        String::from_utf8_lossy(&log.unwrap_or_default()).into_owned()
     }
 
     /// All processes of the node: the agent, the guard, the database, and the tools that these processes run.
