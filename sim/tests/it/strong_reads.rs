@@ -11,7 +11,9 @@ fn reads_are_stale_unless_they_wait() {
     let dir = tempfile::tempdir().unwrap();
     let runner = runner(dir.path(), false);
     let steps = [
+        // The reader may be at either standby.
         step(0, 3000, SlowReplay(Standby(0))),
+        step(1500, 2000, SlowReplay(Standby(1))),
         step(4000, 4000, Isolated(Primary)),
         step(12_000, 0, Switchover(None)),
     ];
