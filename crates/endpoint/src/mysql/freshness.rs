@@ -22,7 +22,7 @@ impl MySqlTracker {
     /// See [`Tracker::may_begin`](crate::tracker::Tracker::may_begin).
     pub(crate) fn may_begin(&mut self, bytes: &[u8]) -> bool {
         let is_all = |command: &&[u8]| command.len() + 4 == bytes.len() && self.client.between_packets();
-        self.protocol.wanted_locks = ReadLocks::None;
+        (self.protocol.wanted_locks, self.protocol.may_hide_end) = (ReadLocks::None, true);
         let Some(command) = content(bytes).filter(is_all) else { return true };
         let session = &self.protocol;
         let is_within = (session.status & status::IN_TRANS != 0 || session.locks != ReadLocks::None)
@@ -60,8 +60,9 @@ impl MySqlTracker {
             true if is_one_of(verb, &["flush"]) && is_one_of(word(2), &["with"]) => ReadLocks::Global,
             _ => ReadLocks::None,
         };
+        let may_hide_end = is_one_of(verb, &["call", "execute"]);
         let session = &mut self.protocol;
-        session.wanted_locks = wanted_locks;
+        (session.wanted_locks, session.may_hide_end) = (wanted_locks, may_hide_end);
         if unlocks {
             session.locks = ReadLocks::None;
         }
@@ -71,6 +72,12 @@ impl MySqlTracker {
 
     /// Each statement that may release table locks has waited, except `UNLOCK`.
     pub(crate) fn note_fresh(&mut self) {
-        (self.protocol.may_have_ended, self.protocol.locks) = (false, self.protocol.wanted_locks);
+        let session = &mut self.protocol;
+        (session.may_have_ended, session.locks) = (session.may_hide_end, session.wanted_locks);
+    }
+
+    /// Notes a request that [`Self::may_begin`] has not seen, because reads are eventual for now.
+    pub(crate) fn note_unseen(&mut self) {
+        (self.protocol.may_have_ended, self.protocol.locks) = (true, ReadLocks::None);
     }
 }

@@ -78,6 +78,8 @@ pub(super) struct ProtocolState {
     /// The locks that a strong reader has, and those that its waiting statement asks for.
     pub(super) locks: ReadLocks,
     pub(super) wanted_locks: ReadLocks,
+    /// The waiting request may contain a commit that chains.
+    pub(super) may_hide_end: bool,
     pub(super) has_response: bool,
     pub(super) is_authenticated: bool,
     pub(super) has_quit: bool,

@@ -433,4 +433,9 @@ fn a_dump_waits_only_at_its_beginning() {
     run(&mut t, "lock tables t read", Some(2));
     assert!(run(&mut t, "begin", Some(3)) && !run(&mut t, "commit", Some(2)));
     assert_eq!([(); 2].map(|()| run(&mut t, "select 1", Some(2))), [true; 2], "begin has released the locks");
+    run(&mut t, "lock tables t read", Some(2));
+    t.note_unseen();
+    assert_eq!([(); 2].map(|()| run(&mut t, "select 1", Some(2))), [true; 2], "the locks may be gone");
+    run(&mut t, "select 1; commit", Some(3));
+    assert!(run(&mut t, "select 1", Some(3)), "the commit may have chained");
 }

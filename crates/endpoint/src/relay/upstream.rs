@@ -102,6 +102,9 @@ impl Relay<'_> {
                 self.hold_bytes(buf.get(..std::mem::take(&mut len)).unwrap_or_default());
                 continue;
             }
+            if let Some(Tracker::MySql(tracker)) = &mut self.tracker {
+                tracker.note_unseen();
+            }
             len = self.accept(buf.get_mut(..len).unwrap_or_default())?;
         }
         if let Some(bytes) = buf.get(..len).filter(|b| !b.is_empty()) {
