@@ -255,15 +255,17 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
 }
 
 /// The programs of `real`, but the server's version passes through the script of sed in the file `claim`.
+/// The file `arguments` has more of these for the server.
 fn install_claiming(folder: &Path, real: &Path, server: &Path, claim: &str) -> Result<()> {
     let wrapper = folder.join(server.file_name().context("no name")?);
     for entry in fs::read_dir(real)?.flatten().filter(|entry| Some(&*entry.file_name()) != server.file_name())
     {
         symlink(entry.path(), folder.join(entry.file_name()))?;
     }
-    let (server, file) = (server.display(), folder.join("claim"));
+    let (server, file, more) = (server.display(), folder.join("claim"), folder.join("arguments"));
     let version = format!("case $* in *--version) {server} -V | sed -f {}; exit; esac", file.display());
-    fs::write(&wrapper, format!("#!/bin/sh\n{version}\nexec {server} \"$@\"\n"))?;
+    fs::write(&wrapper, format!("#!/bin/sh\n{version}\nexec {server} \"$@\" $(cat {})\n", more.display()))?;
+    fs::write(&more, "")?;
     fs::write(&file, claim)?;
     [folder, &wrapper]
         .iter()
@@ -298,8 +300,12 @@ fn restarts_only_the_databases(database: TestDatabase, folder: &Path, server: &s
         fs::write(folder.join(server), fs::read(folder.join(server))?)?;
         // The former primary of MariaDB must not follow a newer one.
         fs::write(folder.join("claim"), r"s/\(Ver 10.11\).[0-9]*/\1.99/")?;
+        if database == TestDatabase::Mariadb {
+            refused(cluster, &[], "still runs 10.11")?;
+            fs::write(folder.join("arguments"), "--version=10.11.99-MariaDB")?;
+            wait_until("the standby", WITHIN, || cluster.trine_ok(&["upgrade", "--dry-run"]).map(|_| true))?;
+        }
         cluster.trine_ok(&["upgrade", "--yes"])?;
-        fs::write(folder.join("claim"), "")?;
         let after = cluster.wait_healthy()?;
         ensure!(starts(cluster) == [1; 3] && after.epoch == before.epoch + 1);
         ensure!(before.nodes.iter().zip(&after.nodes).all(|(old, new)| old.database_pid != new.database_pid));

@@ -14,7 +14,7 @@ use trine_protocol::{
 };
 
 use super::state::RESTARTED_FILE;
-use super::versions::{check_restart, installed, is_new_series, own_versions};
+use super::versions::{check_restart, installed, is_new_series, own_versions, running_database};
 use super::{Context, POLL_INTERVAL, advance, edit_for, revise, serves, until};
 use crate::restart::RestartReason;
 
@@ -25,7 +25,8 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The order for which this agent has to restart. It does so only once for each.
 pub(crate) fn due_order(node: &Context, state: &ClusterState) -> Option<UpgradeOrder> {
-    let order = upgrade_order(state).filter(|order| order.number > node.upgrades.restarted_for)?;
+    let order = upgrade_order(state)
+        .filter(|order| order.number > node.upgrades.restarted_for.load(Ordering::Relaxed))?;
     (order.stage == UpgradeStage::Rolling && order.nodes.contains(node.me())).then_some(order)
 }
 
@@ -140,7 +141,10 @@ async fn restart(node: &Context, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> 
         let _ = node.reconciler.subscribe().wait_for(|r| r.restart_ordered.is_none()).await;
         if before.is_none() || node.inspection.borrow().database_pid != before {
             node.upgrades.started_ms.store(began_ms, Ordering::Relaxed);
-            return Ok(false);
+            node.upgrades.restarted_for.store(order.number, Ordering::Relaxed);
+            // The reconciler may have held the database back as too old, and waits for a change.
+            node.configs.send_modify(|_| ());
+            return check_running(node, &database.installed).await.map(|()| false);
         }
         sleep(POLL_INTERVAL).await;
         permit = await_permit(node).await;
@@ -154,6 +158,21 @@ async fn restart(node: &Context, disk: &Arc<dyn Disk>, order: &UpgradeOrder) -> 
         None => drop(node.restart.send_replace(Some(RestartReason::Ordered))),
     }
     Ok(true)
+}
+
+/// Waits for the restarted database. The engine may have kept the path of the former programs.
+async fn check_running(node: &Context, installed: &str) -> Result<(), String> {
+    loop {
+        match running_database(node).await {
+            running if running.is_empty() => sleep(POLL_INTERVAL).await,
+            running if running == installed => return Ok(()),
+            running => {
+                return Err(format!(
+                    "the database still runs {running} instead of {installed}: restart the agent"
+                ));
+            }
+        }
+    }
 }
 
 /// The installation may have taken long, and another node may be lost by now. `None`: this node is

@@ -19,8 +19,9 @@ pub(crate) struct Upgrades {
     /// When the agent has started, or an upgrade has last restarted the database, in milliseconds since the
     /// Unix epoch.
     pub(crate) started_ms: AtomicU64,
-    /// The content of [`RESTARTED_FILE`] at the agent's start.
-    pub(crate) restarted_for: u64,
+    /// The content of [`RESTARTED_FILE`] at the agent's start, or the order for which the database has
+    /// restarted.
+    pub(crate) restarted_for: AtomicU64,
     /// The program of a volume at that time. It can't be asked for its version.
     pub(crate) volume_program: OnceLock<String>,
 }
@@ -33,7 +34,7 @@ impl Upgrades {
         started_ms: u64,
     ) -> Result<Self, DiskError> {
         let number = disk.read(RESTARTED_FILE)?.and_then(|text| serde_json::from_slice(&text).ok());
-        let restarted_for = number.unwrap_or(0);
+        let restarted_for = AtomicU64::new(number.unwrap_or(0));
         Ok(Self {
             major,
             has_program,
