@@ -17,7 +17,7 @@ pub(crate) struct ReplicaArgs {
     #[arg(long, requires = "replica", conflicts_with = "solo", value_parser = value::node)]
     pub(crate) name: Option<NodeName>,
     /// The API of a node; may be repeated. The reader endpoints of the cluster then route clients to this
-    /// replica
+    /// replica, if reads are eventual
     #[arg(long, value_name = "URL", value_delimiter = ',', conflicts_with = "solo")]
     #[arg(requires_all = ["replica", "token_file", "ca"])]
     pub(crate) api: Vec<String>,
