@@ -38,7 +38,7 @@ pub(crate) struct Orders {
     pub(crate) is_grace_over: bool,
     /// The epoch whose pause has been interrupted, and how often.
     pub(crate) interludes: Option<(Epoch, u32)>,
-    /// Each session publishes its [`Activity`] for each new number.
+    /// Each session publishes its [`SessionActivity`] for each new number.
     pub(crate) look: u64,
     /// Each session ends after its transaction, once it has made no request for this time.
     pub(crate) closing: Option<Duration>,
@@ -118,7 +118,7 @@ pub(crate) enum Hold {
 
 /// What a session was doing when it last looked at its orders, and when its client's last request came.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Activity {
+pub(crate) enum SessionActivity {
     /// The database works on the request.
     Running(Instant),
     /// The session has a transaction, a cursor or a lock, and waits for its client.
@@ -136,7 +136,7 @@ pub(crate) struct SessionRecord {
     pub(crate) seen_survey: u64,
     /// The last look that the session knows of.
     pub(crate) seen_look: u64,
-    pub(crate) activity: Activity,
+    pub(crate) activity: SessionActivity,
     /// The session waits for its capture, and not the capture for the session.
     pub(crate) is_resting: bool,
     /// The session is paused until it moves or ends.

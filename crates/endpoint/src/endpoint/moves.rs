@@ -8,7 +8,7 @@ use trine_protocol::Epoch;
 
 use super::Endpoint;
 use crate::session_registry::{
-    Activity, Hold, MoveCounts, Orders, PlacedSession, SessionRecord, SessionVerdict,
+    Hold, MoveCounts, Orders, PlacedSession, SessionActivity, SessionRecord, SessionVerdict,
 };
 use crate::{Target, Unmovable, WireProtocol};
 
@@ -100,7 +100,10 @@ impl Endpoint {
     /// pause, its client may be waiting for another session.
     pub async fn has_stalled(&self, time: Duration) -> bool {
         self.look(LOOK_TIMEOUT).await;
-        self.shared.sessions.count(|r| matches!(r.activity, Activity::Open(at) if at.elapsed() >= time)) > 0
+        self.shared
+            .sessions
+            .count(|r| matches!(r.activity, SessionActivity::Open(at) if at.elapsed() >= time))
+            > 0
     }
 
     /// Call this before the route interrupts the pause of `epoch`. Sessions with open transactions then still
@@ -117,7 +120,7 @@ impl Endpoint {
         self.look(SURVEY_TIMEOUT).await;
         let records = self.shared.sessions.records();
         let running = records.open.values().filter_map(|record| match record.activity {
-            Activity::Running(at) => Some((at, &record.verdict)),
+            SessionActivity::Running(at) => Some((at, &record.verdict)),
             _ => None,
         });
         running.min_by_key(|(at, _)| *at).map(|(at, verdict)| (at, verdict.clone()))

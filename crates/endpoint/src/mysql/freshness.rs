@@ -3,20 +3,9 @@
 use super::MySqlTracker;
 use super::command::{code, query_text};
 use super::intercept::content;
-use super::protocol::Phase;
+use super::protocol::{Phase, ReadLocks};
 use super::reply::status;
 use super::tokens::{is_one_of, tokens};
-
-/// The read locks of a strong reader. They count as a transaction, because replay may be waiting for them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum ReadLocks {
-    #[default]
-    None,
-    /// Those of `LOCK TABLES`.
-    Tables,
-    /// That of `FLUSH TABLES WITH READ LOCK`, which outlasts the beginning of a transaction.
-    Global,
-}
 
 impl MySqlTracker {
     /// See [`Tracker::may_begin`](crate::tracker::Tracker::may_begin).

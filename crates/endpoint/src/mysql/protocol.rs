@@ -8,7 +8,6 @@ use super::capabilities::{self, Capabilities, ServerFlavor};
 use super::command::{MySqlCommand, REGISTER_REPLICA, Request, code, query_text};
 use super::command_response::CommandResponse;
 use super::effects::dump_step;
-use super::freshness::ReadLocks;
 use super::intercept::MAX_DDL;
 use super::login::{ClientLogin, LoginSecret, take_text};
 use super::own_command::{IS_TRUE, OwnCommand};
@@ -25,6 +24,17 @@ pub(super) const MAX_UNANSWERED: usize = 1 << 14;
 
 /// The password has expired. The session can only change it, which a standby refuses.
 const MUST_CHANGE_PASSWORD: u16 = 1820;
+
+/// The read locks of a strong reader. They count as a transaction, because replay may be waiting for them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum ReadLocks {
+    #[default]
+    None,
+    /// Those of `LOCK TABLES`.
+    Tables,
+    /// That of `FLUSH TABLES WITH READ LOCK`, which outlasts the beginning of a transaction.
+    Global,
+}
 
 /// The phases of a session.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]

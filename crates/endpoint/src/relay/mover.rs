@@ -18,7 +18,9 @@ use crate::login_ahead::LoginAhead;
 use crate::session_end::SessionEnd;
 use crate::session_monitor::{Decision, RouteMonitor, SessionMonitor, unless_ended};
 use crate::session_refusal::SessionRefusal;
-use crate::session_registry::{Activity, Hold, Orders, RegisteredSession, SessionRecord, SessionVerdict};
+use crate::session_registry::{
+    Hold, Orders, RegisteredSession, SessionActivity, SessionRecord, SessionVerdict,
+};
 use crate::session_state::{DumpStep, MoveError};
 use crate::shared::EndpointContext;
 use crate::tracker::Tracker;
@@ -82,7 +84,7 @@ impl<'a, 'r> Mover<'a, 'r> {
             survey: plan.survey,
             seen_survey: plan.survey,
             seen_look: 0,
-            activity: Activity::Other,
+            activity: SessionActivity::Other,
             is_resting: false,
             is_parked: false,
             stays: false,
@@ -201,9 +203,9 @@ impl<'a, 'r> Mover<'a, 'r> {
             self.hold();
         }
         let activity = match self.relay.last_request.filter(|_| step.is_none()) {
-            Some(at) if is_open => Activity::Open(at),
-            Some(at) if !is_idle && !self.relay.awaits_client() => Activity::Running(at),
-            _ => Activity::Other,
+            Some(at) if is_open => SessionActivity::Open(at),
+            Some(at) if !is_idle && !self.relay.awaits_client() => SessionActivity::Running(at),
+            _ => SessionActivity::Other,
         };
         self.publish(step, activity, &orders);
         if !drain || next.is_some() || step.is_some() {
@@ -276,7 +278,7 @@ impl<'a, 'r> Mover<'a, 'r> {
         Ok(())
     }
 
-    fn publish(&self, step: Option<MoveStep>, activity: Activity, orders: &Orders) {
+    fn publish(&self, step: Option<MoveStep>, activity: SessionActivity, orders: &Orders) {
         let (plan, captured) = (&self.plan, self.plan.captured(self.relay.up.sent));
         self.record.update(|record| {
             match captured {
