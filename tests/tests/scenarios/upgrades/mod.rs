@@ -2,4 +2,5 @@
 
 mod database_versions;
 pub(crate) mod releases;
+mod sessions;
 mod under_load;

@@ -15,22 +15,16 @@ use trine_tests::store::{TestStore, store_status, wait_restorable};
 use trine_tests::wait::wait_until;
 use trine_tests::{Cluster, Options, checks, scenario};
 
-use crate::sessions::application::Application;
-use crate::sessions::client::{
-    READER, Session, WRITER, cancel, has_sleeper, server_of, sleep_and_cancel_texts,
-};
-use crate::sessions::{COUNT, create_tables};
-
 const NODES: [&str; 3] = ["n1", "n2", "n3"];
 
 /// The time limit only ends a test that hangs.
-const WITHIN: Duration = Duration::from_secs(180);
+pub(super) const WITHIN: Duration = Duration::from_secs(180);
 
-fn programs(major: u32) -> String {
+pub(super) fn programs(major: u32) -> String {
     format!("/var/cache/trine-postgresql-{major}/bin")
 }
 
-fn refused(cluster: &Cluster, arguments: &[&str], words: &str) -> Result<()> {
+pub(super) fn refused(cluster: &Cluster, arguments: &[&str], words: &str) -> Result<()> {
     let ended = cluster.trine(&[&["upgrade", "--yes"], arguments].concat())?;
     ensure!(!ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains(words), "{ended:?}");
     Ok(())
@@ -48,7 +42,7 @@ fn edit(
     })
 }
 
-fn starts(cluster: &Cluster) -> [usize; 3] {
+pub(super) fn starts(cluster: &Cluster) -> [usize; 3] {
     NODES.map(|node| cluster.node(node).agent_log().matches("the agent runs").count())
 }
 
@@ -256,7 +250,7 @@ fn postgres_17_becomes_18_and_its_backups_stay() -> Result<()> {
 
 /// The programs of `real`, but the server's version passes through the script of sed in the file `claim`.
 /// The file `arguments` has more of these for the server.
-fn install_claiming(folder: &Path, real: &Path, server: &Path, claim: &str) -> Result<()> {
+pub(super) fn install_claiming(folder: &Path, real: &Path, server: &Path, claim: &str) -> Result<()> {
     let wrapper = folder.join(server.file_name().context("no name")?);
     for entry in fs::read_dir(real)?.flatten().filter(|entry| Some(&*entry.file_name()) != server.file_name())
     {
@@ -272,87 +266,10 @@ fn install_claiming(folder: &Path, real: &Path, server: &Path, claim: &str) -> R
         .try_for_each(|path| Ok(fs::set_permissions(path, PermissionsExt::from_mode(0o755))?))
 }
 
-fn mariadb_that_claims(claim: &str) -> Result<tempfile::TempDir> {
+pub(super) fn mariadb_that_claims(claim: &str) -> Result<tempfile::TempDir> {
     let folder = tempfile::tempdir_in("/tmp")?;
     install_claiming(folder.path(), "/usr/bin".as_ref(), "/usr/sbin/mariadbd".as_ref(), claim)
         .map(|()| folder)
-}
-
-/// A package of the same series replaces the server's file. Then all sessions must go on.
-fn restarts_only_the_databases(database: TestDatabase, folder: &Path, server: &str) {
-    let options = Options::network().with(database).set(&format!("engine.bin_dir={}", folder.display()));
-    scenario("minor", &options, |s| {
-        let (cluster, mut session) = (&s.cluster, create_tables(&s.cluster)?);
-        wait_event(cluster, &["feature level 4:"], WITHIN)?;
-        let driver = match database {
-            TestDatabase::Postgres => ("django", "load.py", "libpq", 1),
-            _ => ("connector_pool", "load.py", "sqlalchemy", 5),
-        };
-        let mut application = Application::start(cluster, driver, &cluster.node("n2").address)?;
-        let mut commits = || application.wait_commits_on(&server_of(cluster, &cluster.primary()?)?);
-        commits()?;
-        let mut clients = Vec::new();
-        for node in NODES {
-            clients.push(Session::open(cluster, node, WRITER)?.repeat(COUNT.into()));
-            clients.push(Session::open(cluster, node, READER)?.repeat("select n from counter".into()));
-        }
-        let before = cluster.wait_healthy()?;
-        fs::write(folder.join(server), fs::read(folder.join(server))?)?;
-        // The former primary of MariaDB must not follow a newer one.
-        fs::write(folder.join("claim"), r"s/\(Ver 10.11\).[0-9]*/\1.99/")?;
-        if database == TestDatabase::Mariadb {
-            refused(cluster, &[], "still runs 10.11")?;
-            fs::write(folder.join("arguments"), "--version=10.11.99-MariaDB")?;
-            wait_until("the standby", WITHIN, || cluster.trine_ok(&["upgrade", "--dry-run"]).map(|_| true))?;
-        }
-        cluster.trine_ok(&["upgrade", "--yes"])?;
-        let after = cluster.wait_healthy()?;
-        ensure!(starts(cluster) == [1; 3] && after.epoch == before.epoch + 1);
-        ensure!(before.nodes.iter().zip(&after.nodes).all(|(old, new)| old.database_pid != new.database_pid));
-        ensure!(cluster.trine_ok(&["upgrade"])?.contains("nothing to upgrade"));
-        commits()?;
-        clients.iter().try_for_each(|client| client.wait_more("another answer").map(drop))?;
-        application.finish(&mut session)
-    });
-}
-
-#[test]
-fn a_minor_version_of_postgres_ends_no_session() -> Result<()> {
-    let (folder, real) = (tempfile::tempdir_in("/tmp")?, std::path::PathBuf::from(programs(17)));
-    install_claiming(folder.path(), &real, &real.join("postgres"), "")?;
-    restarts_only_the_databases(TestDatabase::Postgres, folder.path(), "postgres");
-    Ok(())
-}
-
-#[test]
-fn a_minor_version_of_mariadb_ends_no_session() -> Result<()> {
-    restarts_only_the_databases(TestDatabase::Mariadb, mariadb_that_claims("")?.path(), "mariadbd");
-    Ok(())
-}
-
-#[test]
-fn an_agent_restarts_only_after_a_long_statement() {
-    scenario("long-statement", &Options::local(), |s| {
-        let (cluster, standby) = (&s.cluster, s.cluster.wait_healthy()?.standbys().remove(0));
-        let (mut builder, _idle) =
-            (Session::open(cluster, &standby, WRITER)?, Session::open(cluster, &standby, WRITER)?);
-        let (key, (sleep, cancelled)) = (builder.cancel_key(), sleep_and_cancel_texts(cluster));
-        std::thread::scope(|scope| {
-            let statement = scope.spawn(|| builder.run(sleep));
-            wait_until("the statement", WITHIN, || has_sleeper(cluster))?;
-            // A younger statement is left to the closing endpoint.
-            std::thread::sleep(Duration::from_secs(1));
-            let change = scope.spawn(|| cluster.trine_ok(&["set", "api.names=['db.test']", "--yes"]));
-            let words = format!("{standby} restarts after a statement of app");
-            wait_until(&words, WITHIN, || Ok(cluster.trine_ok(&["settings"])?.contains(&words)))?;
-            cancel(cluster, &standby, WRITER, key)?;
-            let answer = format!("{:?}", statement.join().unwrap());
-            ensure!(answer.contains(cancelled), "{answer}");
-            change.join().unwrap()
-        })?;
-        ensure!(starts(cluster) == [2; 3]);
-        wait_event(cluster, &[&standby, "2 ended between transactions, 0 cut off"], WITHIN).map(drop)
-    });
 }
 
 #[test]
