@@ -28,8 +28,8 @@ fn generate() -> Result<[String; 3], rcgen::Error> {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     authority.distinguished_name.push(DnType::CommonName, "trine socket");
-    let (authority, key) =
-        (CertifiedIssuer::self_signed(authority, KeyPair::generate()?)?, KeyPair::generate()?);
+    let new_key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+    let (authority, key) = (CertifiedIssuer::self_signed(authority, new_key()?)?, new_key()?);
     let own = CertificateParams::new([NAME.to_owned()])?.signed_by(&key, &authority)?;
     Ok([authority.pem(), own.pem(), key.serialize_pem()])
 }

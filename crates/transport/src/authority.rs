@@ -2,7 +2,7 @@
 
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData, SanType, date_time_ymd,
+    KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SanType, date_time_ymd,
 };
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, DnsName, UnixTime};
@@ -84,7 +84,7 @@ impl Authority {
     /// # Errors
     /// [`AuthorityError::ClusterId`], or the random generator failed.
     pub fn create(cluster_id: &str) -> Result<Self, AuthorityError> {
-        let key = KeyPair::generate().map_err(AuthorityError::MakeKey)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(AuthorityError::MakeKey)?;
         let params = Self::params(cluster_id)?;
         let cert_pem = params.self_signed(&key).map_err(AuthorityError::MakeCertificate)?.pem();
         Ok(Self {
@@ -174,7 +174,7 @@ impl Authority {
     ) -> Result<(String, String), AuthorityError> {
         let failed = |source| AuthorityError::Issue { node: node.clone(), source };
         DnsName::try_from(node.as_str()).map_err(|_| AuthorityError::Name(node.clone()))?;
-        let key = KeyPair::generate().map_err(AuthorityError::MakeKey)?;
+        let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(AuthorityError::MakeKey)?;
         let mut params = CertificateParams::default();
         params.not_before = date_time_ymd(VALID_FROM_YEAR, 1, 1);
         params.not_after = date_time_ymd(VALID_UNTIL_YEAR, 1, 1);

@@ -34,6 +34,15 @@ fn an_authority_survives_being_written_and_read() {
     assert!(matches!(Authority::create("a b"), Err(AuthorityError::ClusterId(_))));
 }
 
+/// A handshake with P-384, the library's default, takes several times as long.
+#[test]
+fn new_keys_are_p256() {
+    let ca = Authority::create("c1").unwrap();
+    for key in [ca.to_pem().1, ca.issue(&node("n1"), &[]).unwrap().1] {
+        assert_eq!(rcgen::KeyPair::from_pem(&key).unwrap().algorithm(), &rcgen::PKCS_ECDSA_P256_SHA256);
+    }
+}
+
 #[tokio::test]
 async fn a_port_for_clients_must_belong_to_the_expected_node() {
     let ca = Authority::create("c1").unwrap();
