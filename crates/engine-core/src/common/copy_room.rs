@@ -38,10 +38,12 @@ impl DatabasePaths {
 
 /// The bytes that a tree takes on `disk`. Links are followed, because tablespaces are behind them.
 fn used_space(path: &Path, disk: u64, left_out: &[&str]) -> u64 {
-    let own = fs::metadata(path).ok().filter(|file| file.dev() == disk).map_or(0, |file| file.blocks() * 512);
+    let Ok(file) = fs::metadata(path) else { return 0 };
+    let own = if file.dev() == disk { file.blocks() * 512 } else { 0 };
     let counts = |entry: &fs::DirEntry| {
         !left_out.iter().any(|prefix| entry.file_name().to_string_lossy().starts_with(prefix))
     };
-    let below = fs::read_dir(path).into_iter().flatten().flatten().filter(counts);
+    let below =
+        file.is_dir().then(|| fs::read_dir(path)).into_iter().flatten().flatten().flatten().filter(counts);
     own + below.map(|entry| used_space(&entry.path(), disk, &[])).sum::<u64>()
 }

@@ -70,7 +70,11 @@ pub(super) async fn rebuild(
     let (data, needs) = (node.inspection.borrow().copy, node.reconciler.borrow().needs);
     match (rebuild_request(&node.state(), node.me()), data, needs) {
         (Some(number), CopyState::Complete, None) => {
-            if let Err(error) = engine.check_room().await {
+            // The check visits every file, so it is not repeated during the wait for a comparison.
+            let is_known = node.reconciler.borrow().rebuilds_for == Some(number);
+            if !(is_known && awaits_comparison(node, &upstream.node))
+                && let Err(error) = engine.check_room().await
+            {
                 end_request(node, Err(error.chain())).await;
                 return Ok(Outcome::RetrySoon);
             }

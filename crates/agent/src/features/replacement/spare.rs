@@ -1,7 +1,6 @@
 //! Decides whether a directory can take the place of a volume.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -94,15 +93,7 @@ impl Demands {
 /// The space that this node's data or log takes. A node whose volume has failed asks the primary.
 pub(super) async fn used_bytes(config: &Config, part: ReplacedPart) -> Option<u64> {
     let folder = if part == ReplacedPart::Log { config.disk(DiskRole::Log) } else { Some(config.copy_dir()) };
-    on_thread(move || folder.map_or(0, |folder| tree_bytes(&folder))).await
-}
-
-fn tree_bytes(folder: &Path) -> u64 {
-    let size = |entry: fs::DirEntry| {
-        let file = entry.metadata().ok()?;
-        Some(if file.is_dir() { tree_bytes(&entry.path()) } else { file.blocks() * 512 })
-    };
-    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(size).sum()
+    on_thread(move || folder.map_or(0, |folder| trine_store::disk_usage(&folder))).await
 }
 
 /// Runs a call on a new thread, which has no real-time priority. `None`: it hangs.
