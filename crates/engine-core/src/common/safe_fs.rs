@@ -11,7 +11,7 @@ use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use rustix::fs::{self, AtFlags, CWD, FileType, Gid, Mode, OFlags, RenameFlags, Uid};
@@ -184,12 +184,30 @@ pub fn write(path: &Path, content: &[u8], mode: u32, owner: Owner, durable: bool
 /// Opens a regular file for reading. Refuses everything else, such as a pipe, on which a reader could wait
 /// forever.
 pub fn open(path: &Path) -> io::Result<File> {
-    open_regular(path, OFlags::RDONLY)
+    Opener::default().open(path)
+}
+
+/// Opens many files. It keeps the last folder open, because the walk to a folder costs more than a small
+/// file.
+#[derive(Debug, Default)]
+pub struct Opener(Option<(PathBuf, OwnedFd)>);
+
+impl Opener {
+    /// Like [`open`]. If the folder is replaced meanwhile, the files are still those of the old one.
+    pub fn open(&mut self, path: &Path) -> io::Result<File> {
+        let (parent, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
+        let last = match self.0.take().filter(|(last, _)| last == parent) {
+            Some(last) => last,
+            None => (parent.to_owned(), open_folder(parent)?),
+        };
+        open_regular(&self.0.insert(last).1, name, OFlags::RDONLY)
+    }
 }
 
 /// Like [`open`], for writing into the file as it is.
 pub fn open_for_update(path: &Path) -> io::Result<File> {
-    let file = open_regular(path, OFlags::WRONLY)?;
+    let (folder, name) = open_parent(path)?;
+    let file = open_regular(&folder, name, OFlags::WRONLY)?;
     // Its other name may be that of a file which the folder's owner must not change.
     if fs::fstat(&file)?.st_nlink > 1 {
         return Err(io::Error::other(format!("{} has several names", path.display())));
@@ -197,10 +215,9 @@ pub fn open_for_update(path: &Path) -> io::Result<File> {
     Ok(file)
 }
 
-fn open_regular(path: &Path, access: OFlags) -> io::Result<File> {
-    let (folder, name) = open_parent(path)?;
+fn open_regular(folder: &OwnedFd, name: &OsStr, access: OFlags) -> io::Result<File> {
     let flags = access | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-    let file = fs::openat(&folder, name, flags, Mode::empty()).map_err(|e| match e {
+    let file = fs::openat(folder, name, flags, Mode::empty()).map_err(|e| match e {
         Errno::LOOP => untrusted_link(name),
         other => other.into(),
     })?;
@@ -383,6 +400,18 @@ mod tests {
         copy_prefix(&from, &to, 4).unwrap();
         assert_eq!(std::fs::read(&to).unwrap(), b"abcd\0\0");
         assert_eq!(std::fs::metadata(&to).unwrap().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn an_opener_tells_files_of_the_same_name_apart() {
+        let (dir, mut opener) = (tempfile::tempdir().unwrap(), Opener::default());
+        for folder in ["a", "b"] {
+            std::fs::create_dir(dir.path().join(folder)).unwrap();
+            std::fs::write(dir.path().join(folder).join("f"), folder).unwrap();
+        }
+        let read = |path: &str| opener.open(&dir.path().join(path)).and_then(io::read_to_string).ok();
+        let found = ["a/f", "a/g", "a/f", "b/f", "c/f", "a/f"].map(read).map(Option::unwrap_or_default);
+        assert_eq!(found, ["a", "", "a", "b", "", "a"]);
     }
 
     mod as_root {

@@ -141,6 +141,21 @@ pub trait Reader: Send {
     /// Reads a whole part that was read on the primary before.
     async fn rows(&mut self, part: &Self::Part) -> Result<Content, EngineError>;
 
+    /// Reads several parts. `None`: the part can't be read now.
+    async fn rows_of_each(&mut self, parts: &[Self::Part]) -> Vec<Option<Content>> {
+        let mut contents = Vec::new();
+        for part in parts {
+            contents.push(self.rows(part).await.ok());
+        }
+        contents
+    }
+
+    /// What [`read_first`](Self::read_first) would read, its bytes, and the rest, if this is known without
+    /// reading. Many such beginnings are then read together.
+    fn split(_part: &Self::Part) -> Option<(Self::Part, u64, Option<Self::Part>)> {
+        None
+    }
+
     /// What identifies a table on all copies. The tables are read in this order.
     fn item(table: &ComparedTable<Self::Part>) -> String {
         table.name.clone()

@@ -157,11 +157,8 @@ pub(super) async fn read_content<R: Reader>(
         RequestedContent::Things => show(reader.objects().await?),
         RequestedContent::Rows(part) => show(reader.rows(part).await?),
         RequestedContent::Sums(parts) => {
-            let mut sums = Vec::new();
-            for part in parts {
-                sums.push(reader.rows(part).await.ok().map(|content| content.sum()));
-            }
-            ReturnedContent::Sums(sums)
+            let contents = reader.rows_of_each(parts).await;
+            ReturnedContent::Sums(contents.iter().map(|content| content.as_ref().map(Content::sum)).collect())
         }
         RequestedContent::First(part) => ReturnedContent::First(reader.read_first(part.clone()).await?),
         RequestedContent::Tables => ReturnedContent::Tables(reader.tables().await?),

@@ -38,7 +38,7 @@ pub(super) struct Walk<'w, 'a, R: Reader> {
     /// What is known of the tables, by their items.
     subjects: BTreeMap<String, Subject>,
     lost_votes: BTreeMap<NodeName, usize>,
-    /// The parts that were read here, and that the standbys have yet to read.
+    /// The parts that the standbys have yet to read.
     batch: Vec<Piece<R::Part>>,
     /// The suspicions that wait for a flush.
     waiting: Vec<(Piece<R::Part>, SuspectedDifferences)>,
@@ -54,7 +54,7 @@ struct Piece<P> {
     item: String,
     part: P,
     bytes: u64,
-    /// The content on this node, unless its reading has failed.
+    /// The content on this node. `None`: it is not read yet, or the reading has failed.
     own: Option<Content>,
 }
 
@@ -175,6 +175,9 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
             return Ok(Cut::Skipped);
         }
         let cut = |part, bytes, own, rest| Cut::Read(Piece { item: item.to_owned(), part, bytes, own }, rest);
+        if let Some((first, bytes, rest)) = R::split(&part) {
+            return Ok(cut(first, bytes, None, rest));
+        }
         let own = match comparison.own.read_first(part.clone()).await? {
             PartRead::Read { part, content, rest } if R::IS_PHYSICAL || !content.is_unreadable() => {
                 return Ok(cut(part, content.bytes, Some(content), rest));
@@ -198,14 +201,16 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
         })
     }
 
-    /// Compares the parts that this node has read. Returns the pause that the pace asks for.
+    /// Compares the parts of the batch. Returns the pause that the pace asks for.
     async fn compare_batch(&mut self) -> Result<Duration, EngineError> {
         let mut batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
             return Ok(Duration::ZERO);
         }
-        for piece in batch.iter_mut().filter(|piece| piece.own.is_none()) {
-            piece.own = self.comparison.own.rows(&piece.part).await.ok();
+        let unread: Vec<_> = batch.iter_mut().filter(|piece| piece.own.is_none()).collect();
+        let parts: Vec<_> = unread.iter().map(|piece| piece.part.clone()).collect();
+        for (piece, own) in unread.into_iter().zip(self.comparison.own.rows_of_each(&parts).await) {
+            piece.own = own;
         }
         let parts = batch.iter().map(|piece| piece.part.clone()).collect();
         let own = self.began.elapsed();

@@ -1,6 +1,6 @@
 //! Reads the files of a running database, between `pg_backup_start` and `pg_backup_stop`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,6 +42,8 @@ pub(super) struct PostgresSnapshot {
     data: PathBuf,
     /// `None`: the files are read, or a read has failed or was dropped.
     reader: Option<FileReader>,
+    /// The chunks that are read, and not yet returned.
+    chunks: VecDeque<FileChunk>,
     damage: Option<String>,
     stage: Stage,
     /// The beginning of the WAL file in which the replay begins. PostgreSQL checks the header of this file.
@@ -98,8 +100,19 @@ impl PostgresBackups {
         }
         let reader = Some(FileReader::new(roots, entries, page_check(&session, start).await?));
         let start = layout.segment_start(start);
-        let (postgres, stage) = (Arc::clone(postgres), Stage::Files);
-        Ok(PostgresSnapshot { postgres, database, session, major, data, reader, damage: None, stage, start })
+        let (postgres, stage, chunks, damage) = (Arc::clone(postgres), Stage::Files, VecDeque::new(), None);
+        Ok(PostgresSnapshot {
+            postgres,
+            database,
+            session,
+            major,
+            data,
+            reader,
+            chunks,
+            damage,
+            stage,
+            start,
+        })
     }
 }
 
@@ -120,7 +133,7 @@ impl Snapshot for PostgresSnapshot {
     }
 
     fn reuse(&mut self, buffer: Vec<u8>) {
-        if let Some(reader) = &mut self.reader {
+        if let Some(reader) = self.reader.as_mut().filter(|old| old.buffer.capacity() < buffer.capacity()) {
             reader.buffer = buffer;
         }
     }
@@ -137,17 +150,20 @@ impl Snapshot for PostgresSnapshot {
 
 impl PostgresSnapshot {
     async fn next_of_files(&mut self) -> Result<Option<FileChunk>, EngineError> {
+        if let Some(chunk) = self.chunks.pop_front() {
+            return Ok(Some(chunk));
+        }
         let mut reader = self.reader.take().ok_or_else(|| failed("an earlier read has failed"))?;
-        let read = blocking(move || reader.next_chunk().map(|chunk| (reader, chunk))).await;
+        let read = blocking(move || reader.next_chunks().map(|chunks| (reader, chunks))).await;
         if let Err(error @ EngineError::Io { source, .. }) = &read
             && is_disk_fault(source)
         {
             self.postgres.mark_damaged(self.database, error.chain());
         }
-        let (reader, chunk) = read?;
-        if chunk.is_some() {
-            self.reader = Some(reader);
-            return Ok(chunk);
+        let (reader, mut chunks) = read?;
+        if let Some(chunk) = chunks.pop_front() {
+            (self.reader, self.chunks) = (Some(reader), chunks);
+            return Ok(Some(chunk));
         }
         if reader.has_suspect_pages() {
             sleep(REREAD_PAUSE).await;

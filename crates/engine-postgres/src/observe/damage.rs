@@ -18,7 +18,7 @@ use tokio::sync::Mutex as AsyncMutex;
 use tokio::time::{Instant, sleep};
 use tokio_postgres::Row;
 use trine_engine_core::EngineError;
-use trine_engine_core::common::safe_fs;
+use trine_engine_core::common::safe_fs::Opener;
 use trine_engine_core::guard::blocking;
 
 use crate::Postgres;
@@ -119,8 +119,8 @@ impl Postgres {
 
     async fn damage_in(&self, path: &str) -> Option<String> {
         let read = || {
-            let (data, path) = (self.paths.data.clone(), path.to_owned());
-            blocking(move || io::copy(&mut open_in(&data, &path)?, &mut io::sink()))
+            let (mut files, path) = (DataFiles::new(&self.paths.data), path.to_owned());
+            blocking(move || io::copy(&mut files.open(&path)?, &mut io::sink()))
         };
         let is_missing = |error: &io::Error| error.kind() == io::ErrorKind::NotFound;
         let error = read().await.err()?;
@@ -238,9 +238,20 @@ pub(super) fn locate(data: &Path, path: &str) -> io::Result<PathBuf> {
     Ok(folder.join(rest))
 }
 
-/// Opens a file of the data directory for reading.
-pub(super) fn open_in(data: &Path, path: &str) -> io::Result<File> {
-    safe_fs::open(&locate(data, path)?)
+/// Opens the files of a data directory for reading. It is meant for one short job, see [`Opener::open`].
+pub(super) struct DataFiles {
+    data: PathBuf,
+    opener: Opener,
+}
+
+impl DataFiles {
+    pub(super) fn new(data: &Path) -> Self {
+        Self { data: data.to_owned(), opener: Opener::default() }
+    }
+
+    pub(super) fn open(&mut self, path: &str) -> io::Result<File> {
+        self.opener.open(&locate(&self.data, path)?)
+    }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use trine_platform::if_found;
 use super::page::PageFormat;
 use super::status_log::SEGMENT_BYTES;
 use super::{ACTION, ComparedFile, FilePart, PgContentReader, bytes_of, unreadable};
-use crate::observe::damage::{DATABASES, locate, text};
+use crate::observe::damage::{DATABASES, DataFiles, locate, text};
 
 /// The files that `initdb` makes have lower numbers than this.
 const FIRST_USER_FILE: u32 = 16384;
@@ -58,7 +58,7 @@ pub(super) fn is_lasting(error: &EngineError) -> bool {
 }
 
 impl PgContentReader {
-    pub(super) async fn list(&self) -> Result<Vec<Table>, EngineError> {
+    pub(super) async fn list(&mut self) -> Result<Vec<Table>, EngineError> {
         let mut tables = vec![file("global/pg_filenode.map".to_owned(), ComparedFile::Small)];
         let mut closed = Vec::new();
         for database in self.session.client.query(DATABASES, &[]).await.map_err(EngineError::sql(ACTION))? {
@@ -68,7 +68,8 @@ impl PgContentReader {
             let login = table(format!("database {name}"), folder.clone(), ComparedFile::Database);
             match if database.get(2) { Some(self.relations(&name).await) } else { None } {
                 Some(Ok(relations)) => {
-                    tables.extend(relations.iter().map(|row| relation(row, &name)).chain([login]))
+                    tables.extend(relations.iter().map(|row| relation(row, &name)).chain([login]));
+                    self.listed.insert(folder);
                 }
                 Some(Err(error)) if !is_lasting(&error) => return Err(error),
                 Some(Err(_)) => tables.push(login),
@@ -97,9 +98,10 @@ impl PgContentReader {
                         ..file(path, ComparedFile::Status(numbers))
                     }));
                 }
+                let mut files = DataFiles::new(&data);
                 for table in &mut tables {
                     if let ComparedFile::Pages { to, .. } = &mut table.whole.kind {
-                        *to = rules.count_pages(&data, &table.whole.path)?;
+                        *to = rules.count_pages(&mut files, &table.whole.path)?;
                         table.bytes = bytes_of(*to);
                     }
                 }
@@ -126,7 +128,10 @@ impl PgContentReader {
     }
 
     /// Whether the relations of the database in `folder` can be listed.
-    pub(super) async fn try_login(&self, folder: &str) -> Result<Content, EngineError> {
+    pub(super) async fn try_login(&mut self, folder: &str) -> Result<Content, EngineError> {
+        if self.listed.remove(folder) {
+            return Ok(Content::default());
+        }
         let Some((name, _)) = self.postgres.database_in(&self.session, folder).await? else {
             return Ok(Content { overwritten: [Content::UNREADABLE].into(), ..Content::default() });
         };

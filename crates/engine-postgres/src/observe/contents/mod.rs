@@ -37,7 +37,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use self::page::PageFormat;
 use self::relation::PageRules;
 use self::status_log::{NeededRecords, Numbers};
-use super::damage::{is_disk_fault, open_in};
+use super::damage::{DataFiles, is_disk_fault};
 use crate::Postgres;
 use crate::backup::pages::PAGE_BYTES;
 use crate::session::PgSession;
@@ -72,6 +72,26 @@ enum ComparedFile {
     Database,
 }
 
+impl FilePart {
+    /// `None`: there is no such file. This blocks.
+    fn read(&self, files: &mut DataFiles, rules: PageRules) -> io::Result<Option<Content>> {
+        let Self { path, kind } = self;
+        let file = if *kind == ComparedFile::Database { None } else { if_found(files.open(path))? };
+        let Some(file) = file else { return Ok(None) };
+        if let ComparedFile::Pages { format, from, to } = *kind {
+            return rules.read(files, path, format, from..to).map(Some);
+        }
+        let mut bytes = Vec::new();
+        file.take(status_log::SEGMENT_BYTES).read_to_end(&mut bytes)?;
+        let mut content = Content { bytes: bytes.len() as u64, ..Content::default() };
+        match kind {
+            ComparedFile::Status(numbers) => numbers.add_to(&mut content, path, &bytes),
+            _ => content.add(FIRST_ENTRY, xxh3_64(&bytes)),
+        }
+        Ok(Some(content))
+    }
+}
+
 /// Reads the content of a copy.
 #[derive(Debug)]
 pub(crate) struct PgContentReader {
@@ -86,6 +106,8 @@ pub(crate) struct PgContentReader {
     records: Option<NeededRecords>,
     /// The files that are missing because the log has dropped them.
     dropped: BTreeSet<String>,
+    /// The folders of the databases that this node has listed. That serves as the first test of their logins.
+    listed: BTreeSet<String>,
     /// The damage that was met in each file, and the number of flushes before that.
     damaged: BTreeMap<String, (String, u32)>,
 }
@@ -140,7 +162,7 @@ impl Postgres {
         let row = row.ok_or_else(|| EngineError::config("comparing copies needs pages of 8 kB"))?;
         let rules =
             PageRules { pages_per_file: row.get(0), has_checksums: row.get(1), horizon: 0, position: 0 };
-        let (dropped, damaged) = Default::default();
+        let (dropped, listed, damaged) = Default::default();
         Ok(PgContentReader {
             postgres: Arc::clone(self),
             database,
@@ -149,6 +171,7 @@ impl Postgres {
             flushes: 0,
             records: None,
             dropped,
+            listed,
             damaged,
         })
     }
@@ -163,25 +186,19 @@ impl PgContentReader {
         row.try_get(0).map_err(EngineError::sql(ACTION))
     }
 
-    /// Reads a part that is a file. `None`: the file is missing.
-    async fn read_file(&self, part: &FilePart) -> io::Result<Option<Content>> {
-        let (data, rules, FilePart { path, kind }) =
-            (self.postgres.paths.data.clone(), self.rules, part.clone());
-        blocking(move || {
-            let Some(file) = if_found(open_in(&data, &path))? else { return Ok(None) };
-            if let ComparedFile::Pages { format, from, to } = kind {
-                return rules.read(&data, &path, format, from..to).map(Some);
-            }
-            let mut bytes = Vec::new();
-            file.take(status_log::SEGMENT_BYTES).read_to_end(&mut bytes)?;
-            let mut content = Content { bytes: bytes.len() as u64, ..Content::default() };
-            match kind {
-                ComparedFile::Status(numbers) => numbers.add_to(&mut content, &path, &bytes),
-                _ => content.add(FIRST_ENTRY, xxh3_64(&bytes)),
-            }
-            Ok(Some(content))
-        })
-        .await
+    /// The content of a part for which [`FilePart::read`] has returned `read`.
+    async fn content_of(
+        &mut self,
+        part: &FilePart,
+        read: io::Result<Option<Content>>,
+    ) -> Result<Content, EngineError> {
+        match read {
+            _ if part.kind == ComparedFile::Database => self.try_login(&part.path).await,
+            Ok(Some(content)) => Ok(self.note_damage(part, content)),
+            Ok(None) => self.without_file(part).await,
+            Err(error) if is_disk_fault(&error) => Ok(self.note_damage(part, unreadable(&error.to_string()))),
+            Err(error) => Err(EngineError::io("read", self.postgres.paths.data.join(&part.path))(error)),
+        }
     }
 
     /// The content of a file that is missing.
@@ -308,14 +325,16 @@ impl Reader for PgContentReader {
         }
     }
 
-    async fn read_first(&mut self, mut part: FilePart) -> Result<PartRead<FilePart>, EngineError> {
-        let mut rest = None;
-        if let ComparedFile::Pages { format, from, to: end } = part.kind {
-            let to = end.min(from.saturating_add(PAGES_PER_READ));
-            part.kind = ComparedFile::Pages { format, from, to };
-            let kind = ComparedFile::Pages { format, from: to, to: end };
-            rest = (to < end).then(|| FilePart { path: part.path.clone(), kind });
-        }
+    fn split(whole: &FilePart) -> Option<(FilePart, u64, Option<FilePart>)> {
+        let ComparedFile::Pages { format, from, to: end } = whole.kind else { return None };
+        let pages =
+            |from, to| FilePart { path: whole.path.clone(), kind: ComparedFile::Pages { format, from, to } };
+        let to = end.min(from.saturating_add(PAGES_PER_READ));
+        Some((pages(from, to), bytes_of(to.saturating_sub(from)), (to < end).then(|| pages(to, end))))
+    }
+
+    async fn read_first(&mut self, whole: FilePart) -> Result<PartRead<FilePart>, EngineError> {
+        let (part, _, rest) = Self::split(&whole).unwrap_or((whole, 0, None));
         match self.rows(&part).await {
             Ok(content) => Ok(PartRead::Read { part, content, rest }),
             Err(error) if part.kind == ComparedFile::Database && listing::is_lasting(&error) => {
@@ -326,15 +345,19 @@ impl Reader for PgContentReader {
     }
 
     async fn rows(&mut self, part: &FilePart) -> Result<Content, EngineError> {
-        if part.kind == ComparedFile::Database {
-            return self.try_login(&part.path).await;
+        let (mut files, rules, own) = (DataFiles::new(&self.postgres.paths.data), self.rules, part.clone());
+        self.content_of(part, blocking(move || own.read(&mut files, rules)).await).await
+    }
+
+    async fn rows_of_each(&mut self, parts: &[FilePart]) -> Vec<Option<Content>> {
+        let (mut files, rules, own) = (DataFiles::new(&self.postgres.paths.data), self.rules, parts.to_vec());
+        let read: Vec<_> =
+            blocking(move || own.iter().map(|part| part.read(&mut files, rules)).collect()).await;
+        let mut contents = Vec::new();
+        for (part, read) in parts.iter().zip(read) {
+            contents.push(self.content_of(part, read).await.ok());
         }
-        match self.read_file(part).await {
-            Ok(Some(content)) => Ok(self.note_damage(part, content)),
-            Ok(None) => self.without_file(part).await,
-            Err(error) if is_disk_fault(&error) => Ok(self.note_damage(part, unreadable(&error.to_string()))),
-            Err(error) => Err(EngineError::io("read", self.postgres.paths.data.join(&part.path))(error)),
-        }
+        contents
     }
 }
 

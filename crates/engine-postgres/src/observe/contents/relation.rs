@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
-use std::path::Path;
 
 use trine_engine_core::compare::Content;
 use trine_platform::if_found;
@@ -10,7 +9,7 @@ use trine_platform::if_found;
 use super::page::{Page, PageFormat};
 use super::{FIRST_ENTRY, bytes_of};
 use crate::backup::pages::PAGE_BYTES;
-use crate::observe::damage::open_in;
+use crate::observe::damage::DataFiles;
 
 /// The number of a table's pages that one page of its visibility map covers.
 const PAGES_PER_MAP_PAGE: u32 = (8192 - 24) * 4;
@@ -39,10 +38,10 @@ fn segment_path(path: &str, segment: u32) -> String {
 
 impl PageRules {
     /// The size of a relation. For PostgreSQL, it ends with the first segment that is not full.
-    pub(super) fn count_pages(&self, data: &Path, path: &str) -> io::Result<u32> {
+    pub(super) fn count_pages(&self, files: &mut DataFiles, path: &str) -> io::Result<u32> {
         let (mut all, mut segment) = (0_u32, 0);
         loop {
-            let pages = self.pages_in(data, path, segment)?;
+            let pages = self.pages_in(files, path, segment)?;
             (all, segment) = (all.saturating_add(pages), segment + 1);
             if pages < self.pages_per_file {
                 return Ok(all);
@@ -50,21 +49,21 @@ impl PageRules {
         }
     }
 
-    fn pages_in(&self, data: &Path, path: &str, segment: u32) -> io::Result<u32> {
-        let size = if_found(open_in(data, &segment_path(path, segment)).and_then(|file| file.metadata()))?;
+    fn pages_in(&self, files: &mut DataFiles, path: &str, segment: u32) -> io::Result<u32> {
+        let size = if_found(files.open(&segment_path(path, segment)).and_then(|file| file.metadata()))?;
         Ok(u32::try_from(size.map_or(0, |file| file.len()) / bytes_of(1)).unwrap_or(u32::MAX))
     }
 
     /// The bytes of these pages, up to the relation's end.
-    fn read_bytes(&self, data: &Path, path: &str, mut blocks: Range<u32>) -> io::Result<Vec<u8>> {
+    fn read_bytes(&self, files: &mut DataFiles, path: &str, mut blocks: Range<u32>) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
         while !blocks.is_empty() {
             let (segment, first) = (blocks.start / self.pages_per_file, blocks.start % self.pages_per_file);
             let count = (blocks.end - blocks.start).min(self.pages_per_file - first);
-            if segment > 0 && self.pages_in(data, path, segment - 1)? < self.pages_per_file {
+            if segment > 0 && self.pages_in(files, path, segment - 1)? < self.pages_per_file {
                 break;
             }
-            let Some(mut file) = if_found(open_in(data, &segment_path(path, segment)))? else { break };
+            let Some(mut file) = if_found(files.open(&segment_path(path, segment)))? else { break };
             file.seek(SeekFrom::Start(bytes_of(first)))?;
             bytes.reserve(count as usize * PAGE_BYTES);
             if (file.take(bytes_of(count)).read_to_end(&mut bytes)? as u64) < bytes_of(count) {
@@ -78,7 +77,7 @@ impl PageRules {
     /// Calls `each` with the sound pages that have content, and records the damaged ones.
     fn read_pages(
         &self,
-        (data, path): (&Path, &str),
+        (files, path): (&mut DataFiles, &str),
         blocks: Range<u32>,
         content: &mut Content,
         mut each: impl FnMut(&mut Content, u32, Page<'_>),
@@ -87,14 +86,14 @@ impl PageRules {
             let is_ahead = page.lsn() > self.position.saturating_add(MAX_AHEAD);
             page.fault(block, self.has_checksums).or(is_ahead.then_some("a wrong LSN"))
         };
-        let bytes = self.read_bytes(data, path, blocks.clone())?;
+        let bytes = self.read_bytes(files, path, blocks.clone())?;
         content.bytes += bytes.len() as u64;
         for (first, block) in bytes.as_chunks().0.iter().zip(blocks) {
             let (mut page, again);
             page = Page(first);
             if fault(page, block).is_some() {
                 // The read may have met a write.
-                again = self.read_bytes(data, path, block..block + 1)?;
+                again = self.read_bytes(files, path, block..block + 1)?;
                 let Some(second) = again.first_chunk() else { continue };
                 page = Page(second);
                 if let Some(fault) = fault(page, block) {
@@ -115,7 +114,7 @@ impl PageRules {
     /// A page of zeros has no entry, like one beyond the end: a primary extends a file without the log.
     pub(super) fn read(
         &self,
-        data: &Path,
+        files: &mut DataFiles,
         path: &str,
         format: PageFormat,
         blocks: Range<u32>,
@@ -124,10 +123,10 @@ impl PageRules {
         if format == PageFormat::Heap && !blocks.is_empty() {
             let covering = blocks.start / PAGES_PER_MAP_PAGE..(blocks.end - 1) / PAGES_PER_MAP_PAGE + 1;
             let keep = |_: &mut Content, block, page: Page<'_>| map.push((block, Box::new(*page.0)));
-            self.read_pages((data, &format!("{path}_vm")), covering, &mut content, keep)?;
+            self.read_pages((files, &format!("{path}_vm")), covering, &mut content, keep)?;
             content.bytes = 0;
         }
-        self.read_pages((data, path), blocks, &mut content, |content, block, page| {
+        self.read_pages((files, path), blocks, &mut content, |content, block, page| {
             if page.lsn() > self.horizon {
                 content.overwritten.insert(entry(block));
             } else if let Some(hash) = page.hash(format, block) {

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::page::u32_at;
 use super::{ACTION, FIRST_ENTRY};
 use crate::backup::pages::PAGE_BYTES;
-use crate::observe::damage::open_in;
+use crate::observe::damage::DataFiles;
 use crate::session::PgSession;
 
 const SEGMENT_PAGES: usize = 32;
@@ -66,7 +66,7 @@ impl NeededRecords {
         let (first, size) = (multixacts.oldest as usize, multixacts.records_per_segment(OFFSETS));
         // If this fails, the comparison of the offsets says so.
         let mut offsets = Vec::new();
-        let file = open_in(data, &format!("{OFFSETS}/{:04X}", first / size));
+        let file = DataFiles::new(data).open(&format!("{OFFSETS}/{:04X}", first / size));
         let _ = file.and_then(|file| file.take(SEGMENT_BYTES).read_to_end(&mut offsets));
         let oldest = multixacts.record(OFFSETS, &offsets, first % size);
         let oldest = oldest.filter(|_| multixacts.oldest != multixacts.next).unwrap_or(next);
