@@ -62,9 +62,12 @@ def steps(cluster: Cluster) -> dict[str, Callable[[], object]]:
         "doctor": lambda: ignoring_findings("doctor"),
         "top": lambda: cluster.ask("top"),
         "database list": lambda: cluster.trine("database", "list"),
+        "events": lambda: cluster.trine("events", "--after=0"),
+        "backup list": lambda: cluster.trine("backup", "list"),
         "verify": lambda: cluster.trine("verify", *LONG),
         "backup --full": lambda: cluster.trine("backup", "--full"),
         "backup": lambda: cluster.trine("backup"),
+        "backup verify": lambda: cluster.trine("backup", "verify"),
         "switchover": lambda: cluster.trine("switchover", *LONG),
         "a killed primary, until healthy": failover,
         "node rebuild": rebuild,
@@ -94,6 +97,8 @@ async def measure(cluster: Cluster, engine: str, shape: str) -> None:
         await client.query("insert into beat values (1, 0)")
     commits: list[float] = []
     writers = [asyncio.create_task(write(address, commits)) for address in addresses]
+    for _ in range(365 if shape == "year" else 0):
+        await asyncio.to_thread(cluster.trine, "backup")
     for name, step in steps(cluster).items():
         await asyncio.to_thread(cluster.wait_healthy)
         began = time.monotonic()
@@ -110,7 +115,7 @@ async def measure(cluster: Cluster, engine: str, shape: str) -> None:
 
 
 if __name__ == "__main__":
-    shapes = ["small", "tables", "databases", "rows"]
+    shapes = ["small", "tables", "databases", "rows", "year"]
     parser = argument_parser(__doc__)
     parser.add_argument("--shape", action="append", choices=shapes)
     args = parser.parse_args()
