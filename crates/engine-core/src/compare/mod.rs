@@ -34,6 +34,9 @@ use crate::EngineError;
 pub use comparison::Comparison;
 pub use remote::{RemoteReader, serve};
 
+/// The maximum number of parts that are read together.
+const BATCH_PARTS: usize = 256;
+
 /// The content of one copy, for a part of the data.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Content {

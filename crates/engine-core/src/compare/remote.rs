@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout};
 use trine_platform::BoxStream;
 
-use super::{ComparedTable, Content, PartRead, Reader};
+use super::{BATCH_PARTS, ComparedTable, Content, PartRead, Reader};
 use crate::EngineError;
 use crate::common::json_message::{receive, send};
 
@@ -157,8 +157,13 @@ pub(super) async fn read_content<R: Reader>(
         RequestedContent::Things => show(reader.objects().await?),
         RequestedContent::Rows(part) => show(reader.rows(part).await?),
         RequestedContent::Sums(parts) => {
-            let contents = reader.rows_of_each(parts).await;
-            ReturnedContent::Sums(contents.iter().map(|content| content.as_ref().map(Content::sum)).collect())
+            let mut sums = Vec::new();
+            for parts in parts.chunks(BATCH_PARTS) {
+                sums.extend(
+                    reader.rows_of_each(parts).await.iter().map(|read| read.as_ref().map(Content::sum)),
+                );
+            }
+            ReturnedContent::Sums(sums)
         }
         RequestedContent::First(part) => ReturnedContent::First(reader.read_first(part.clone()).await?),
         RequestedContent::Tables => ReturnedContent::Tables(reader.tables().await?),

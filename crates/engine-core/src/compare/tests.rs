@@ -88,6 +88,12 @@ impl<const PHYSICAL: bool> Reader for Fake<PHYSICAL> {
         Ok(self.0.lock().unwrap().tables.iter().rev().map(table).collect())
     }
 
+    fn split((name, from, end): &Part) -> Option<(Part, u64, Option<Part>)> {
+        let to = (from + ROWS_AT_ONCE).min(*end);
+        let rest = (to < *end).then(|| (name.clone(), to, *end));
+        PHYSICAL.then(|| ((name.clone(), *from, to), (to - from) * ROW_BYTES, rest))
+    }
+
     async fn read_first(&mut self, (name, from, end): Part) -> Result<PartRead<Part>, EngineError> {
         if !PHYSICAL && !self.0.lock().unwrap().tables.contains_key(&name) {
             return Ok(PartRead::Dropped);
@@ -116,6 +122,7 @@ impl<const PHYSICAL: bool> Reader for Fake<PHYSICAL> {
             Some(rows) => {
                 let rows = (*from..*to).filter_map(|row| Some((entry(row), *rows.get(row as usize)?)));
                 content.entries = rows.collect();
+                content.bytes = content.entries.len() as u64 * ROW_BYTES;
             }
             None => content.add(Content::UNREADABLE, 1),
         }
@@ -328,6 +335,15 @@ async fn the_pace_begins_after_an_allowance() {
         copies.finds(&[], ALL).await;
         assert_eq!(began.elapsed(), Duration::from_secs(seconds));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn tables_that_are_truncated_after_the_listing_cost_no_pause() {
+    let truncates =
+        |data: &mut Data| data.before_read = Some(|data, _| data.tables.values_mut().for_each(Vec::clear));
+    let (copies, began) = (Copies { pace: Some(ROW_BYTES), ..Physical::new(2) }, Instant::now());
+    copies.with(1, truncates).with(2, truncates).finds(&[], "n1 n2").await;
+    assert_eq!(began.elapsed(), Duration::ZERO);
 }
 
 #[tokio::test(start_paused = true)]

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::comparison::{Comparison, Subject};
 use super::remote::{RequestedContent, ReturnedContent};
 use super::suspected_differences::{Nodes, SuspectedDifferences, is_split};
-use super::{ComparedTable, Content, PartRead, Reader};
+use super::{BATCH_PARTS, ComparedTable, Content, PartRead, Reader};
 use crate::{Cursor, EngineError, Remedy};
 
 /// With a pace: the pause after each part, as a multiple of the time that the part took.
@@ -22,8 +22,7 @@ const STANDBY_WORK: Duration = Duration::from_millis(500);
 /// of its pace, and for at most this much work.
 const ALLOWED_SECONDS: u32 = 8;
 const ALLOWED_WORK: Duration = Duration::from_secs(10);
-/// Each question waits for the standbys to catch up, so it covers up to so many parts, or so many bytes.
-const BATCH_PARTS: usize = 256;
+/// Each question waits for the standbys to catch up, so it covers up to [`BATCH_PARTS`], or so many bytes.
 const BATCH_BYTES: u64 = 4 << 20;
 /// How long suspicions wait for a flush, which costs a busy database much. The cursor waits with them.
 const FLUSH_INTERVAL: Duration = Duration::from_secs(900);
@@ -217,6 +216,9 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
         let answers = self.comparison.query_standbys(&RequestedContent::Sums(parts), false).await?;
         let work = self.began.elapsed().min(own + own.max(STANDBY_WORK));
         let bytes = batch.iter().map(|piece| piece.bytes).sum::<u64>();
+        // A table that has been dropped or truncated since the listing costs no pause.
+        let read: u64 =
+            batch.iter().map(|piece| piece.own.as_ref().map_or(piece.bytes, |own| own.bytes)).sum();
         for (at, piece) in batch.into_iter().enumerate() {
             let sum = |has: &_| if let ReturnedContent::Sums(sums) = has { *sums.get(at)? } else { None };
             let mut sums: BTreeMap<_, _> =
@@ -229,7 +231,7 @@ impl<'w, 'a, R: Reader> Walk<'w, 'a, R> {
         let beyond = |left: &mut Duration, cost: Duration| {
             cost.saturating_sub(std::mem::replace(left, left.saturating_sub(cost)))
         };
-        let at_pace = Duration::try_from_secs_f64(bytes as f64 / pace.max(1) as f64).unwrap_or_default();
+        let at_pace = Duration::try_from_secs_f64(read as f64 / pace.max(1) as f64).unwrap_or_default();
         Ok(beyond(&mut self.allowance.0, at_pace).max(beyond(&mut self.allowance.1, work) * PAUSE_FACTOR))
     }
 

@@ -68,13 +68,12 @@ pub(super) async fn rebuild(
         return Err(problem.into());
     }
     let (data, needs) = (node.inspection.borrow().copy, node.reconciler.borrow().needs);
+    let waits = awaits_comparison(node, &upstream.node);
     match (rebuild_request(&node.state(), node.me()), data, needs) {
         (Some(number), CopyState::Complete, None) => {
             // The check visits every file, so it is not repeated during the wait for a comparison.
-            let is_known = node.reconciler.borrow().rebuilds_for == Some(number);
-            if !(is_known && awaits_comparison(node, &upstream.node))
-                && let Err(error) = engine.check_room().await
-            {
+            let is_known = waits && node.reconciler.borrow().rebuilds_for == Some(number);
+            if !is_known && let Err(error) = engine.check_room().await {
                 end_request(node, Err(error.chain())).await;
                 return Ok(Outcome::RetrySoon);
             }
@@ -91,7 +90,7 @@ pub(super) async fn rebuild(
         (None, CopyState::Complete, None) => return Ok(Outcome::RetrySoon),
         _ => {}
     }
-    if awaits_comparison(node, &upstream.node) {
+    if waits || awaits_comparison(node, &upstream.node) {
         node.update_reconciler(|r| {
             r.work = Some(Work::Other("waiting until the primary's copy has been compared"))
         });
