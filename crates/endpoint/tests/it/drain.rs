@@ -197,3 +197,21 @@ async fn a_forwarded_session_can_be_paused_on_the_primarys_node() {
     within(db.read_exact(&mut got)).await.unwrap();
     assert_eq!(*busy.borrow(), 1);
 }
+
+#[tokio::test]
+async fn a_closing_endpoint_ends_a_busy_session_only_after_a_lull() {
+    let env = Setup::default().run(Route::local(Epoch(1))).await;
+    let (mut client, mut server) = env.session(&env.database(Target::Local).await).await;
+    let asked = tokio::time::Instant::now();
+    client.send(&query("select")).await;
+    server.expect(&query("select")).await;
+    server.send(&ready(b'I')).await;
+    client.expect(&ready(b'I')).await;
+    let ended = async {
+        client.expect_fatal("57P01").await;
+        asked.elapsed()
+    };
+    // A slow machine only makes this longer.
+    assert!(tokio::join!(env.endpoint.close(), ended).1.as_millis() >= 100);
+    assert_eq!(env.endpoint.closed_and_left(), (1, 0));
+}
