@@ -13,7 +13,7 @@ use crate::{ApiError, ErrorCode};
 
 /// How long the server may take to answer. A request waits for consensus, which elects a leader in much less
 /// time.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The JSON of a `T`, or a refusal. No other answer can be made, so a handler keeps to its description.
 pub(crate) struct Reply<T>(Response, PhantomData<fn() -> T>);

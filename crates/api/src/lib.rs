@@ -30,6 +30,7 @@ mod tls;
 mod unread_answers;
 
 pub use access::{Logout, TOKEN_PREFIX, TokenRecord, replica_token};
+pub use answers::RESPONSE_TIMEOUT;
 pub use client::{Client, ClientError};
 pub use control::Control;
 pub use health::{HealthView, NodeHealth, PatroniDocument, PlatformView, ServingRole, StandbyHealth};

@@ -272,12 +272,12 @@ impl Mysql {
 fn applier_alarm(problem: ReplayProblem) -> &'static str {
     match problem {
         ReplayProblem::Blocked => {
-            "the applier waits for a lock, so readers see older and older data: end the session that holds \
+            "the applier waits for a lock, so this node has older and older data: end the session that holds \
              the lock (show processlist)"
         }
         ReplayProblem::Paused | ReplayProblem::Stalled => {
-            "the applier has finished no transaction for minutes although there is more to apply, so readers \
-             see older and older data: it may be busy with a large transaction (show processlist)"
+            "the applier has finished no transaction for minutes although there is more to apply, so this \
+             node has older and older data: it may be busy with a large transaction (show processlist)"
         }
     }
 }

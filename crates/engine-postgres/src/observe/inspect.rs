@@ -242,14 +242,14 @@ fn is_out_of_locks(error: &EngineError) -> bool {
 fn replay_alarm(problem: ReplayProblem) -> &'static str {
     match problem {
         ReplayProblem::Paused => {
-            "the replay is paused, so readers see older and older data: select pg_wal_replay_resume()"
+            "the replay is paused, so this node has older and older data: select pg_wal_replay_resume()"
         }
         ReplayProblem::Blocked => {
-            "the replay waits for a reader's transaction, so all other readers see older and older data: \
+            "the replay waits for a reader's transaction, so this node has older and older data: \
              end the transaction, or lower max_standby_streaming_delay"
         }
         ReplayProblem::Stalled => {
-            "WAL replay has stalled although there is more to apply, so readers see increasingly stale data: \
+            "WAL replay has stalled although there is more to apply, so this node has older and older data: \
              see log/database.log"
         }
     }

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use rustix::process::Signal;
 use trine_tests::cluster::{Cluster, TestDatabase};
 use trine_tests::scenario::scenario_without_rebuild;
 use trine_tests::volume::redis_scenario;
@@ -23,6 +24,20 @@ fn the_primary_leaves_an_avoided_zone_and_stays_out() {
         s.cluster.wait_healthy()?;
         s.cluster.trine_ok(&["switchover"])?;
         ensure!(s.cluster.primary()? != old, "the switchover has led back into the zone");
+        writer.wait_acked(20)
+    });
+}
+
+/// The checkpoint outlasts the time in which the API answers.
+#[test]
+fn a_switchover_does_not_wait_for_an_endless_checkpoint() {
+    scenario("endless-checkpoint", &Options::local(), |s| {
+        let writer = s.writer()?;
+        let old = s.cluster.wait_healthy()?.primary.context("no primary")?;
+        let checkpointer = "select pid from pg_stat_activity where backend_type = 'checkpointer'";
+        s.cluster.signal(s.cluster.sql(&old, "postgres")?.value(checkpointer)?.parse()?, Signal::STOP)?;
+        s.cluster.trine_ok(&["switchover"])?;
+        ensure!(s.cluster.primary()? != old);
         writer.wait_acked(20)
     });
 }

@@ -21,9 +21,9 @@ use crate::shared::{
 /// How long the reports of all nodes may take to reach this one.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
 
-/// How long a primary may write its dirty pages before a switchover. The switchover begins after this time in
-/// any case.
-const PREPARE_TIMEOUT: Duration = Duration::from_secs(20);
+/// How long a primary may wait for writes and write its dirty pages before a switchover, which then begins in
+/// any case. The API gives up a request after its own limit, so this leaves time for the proposal.
+const PREPARE_TIMEOUT: Duration = trine_api::RESPONSE_TIMEOUT.saturating_sub(Duration::from_secs(5));
 
 /// How long a requested failover waits for the comparison of its target.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(10);
@@ -142,7 +142,8 @@ pub(super) async fn force_switchover(
     check_change(node, &state, change.clone()).map_err(ApiError::failed)?;
     let permit = permit(&state, &node.readiness(&state), Disruption::ForcedSwitchover)?;
     if let Some(primary) = state.primary() {
-        prepare_primary(node, primary, "engine/prepare-forced-switchover", to.as_ref()).await?;
+        prepare_primary(node, primary, "engine/prepare-forced-switchover", to.as_ref(), PREPARE_TIMEOUT)
+            .await?;
     }
     disrupt(node, Some(actor), permit, change).await
 }
@@ -180,6 +181,7 @@ pub(crate) async fn prepare_switchover(
     to: Option<&NodeName>,
 ) -> Result<(), ApiError> {
     let Some(primary) = state.primary() else { return Ok(()) };
+    let began = Instant::now();
     // A primary that does not answer may be the reason for the switchover.
     let awaited = node.peers.call::<_, Option<String>>(primary, "engine/await-writes", &to, WRITES_TIMEOUT);
     if let Ok(Some(write)) = awaited.await {
@@ -187,7 +189,14 @@ pub(crate) async fn prepare_switchover(
             "the switchover has to wait, and nothing was changed: {write}; {FORCE_HINT}"
         )));
     }
-    prepare_primary(node, primary, "engine/prepare-switchover", to).await
+    prepare_primary(
+        node,
+        primary,
+        "engine/prepare-switchover",
+        to,
+        PREPARE_TIMEOUT.saturating_sub(began.elapsed()),
+    )
+    .await
 }
 
 async fn prepare_primary(
@@ -195,8 +204,9 @@ async fn prepare_primary(
     primary: &NodeName,
     method: &'static str,
     to: Option<&NodeName>,
+    limit: Duration,
 ) -> Result<(), ApiError> {
-    match node.peers.call(primary, method, &to, PREPARE_TIMEOUT).await {
+    match node.peers.call(primary, method, &to, limit).await {
         Ok(Ok(())) => Ok(()),
         Ok(Err(why)) => {
             let why: String = why;
