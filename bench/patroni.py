@@ -237,7 +237,8 @@ def pause(cluster: Trine | Patroni, get_uri: Callable[[], str], fault: str) -> t
         firewall(primary, "ACCEPT")
         cluster.start(primary)
     wait(cluster.is_healthy)
-    found = set(map(int, run("psql", "-XAtc", "table ledger", uri).split()))
+    # HAProxy's view can lag behind the cluster's.
+    found = set(map(int, wait_for(lambda: run("psql", "-XAtc", "table ledger", uri), patience=200).split()))
     longest = max(b[0] - a[0] for log in logs for a, b in itertools.pairwise(log))
     return longest, sum(row not in found for log in logs for _, row in log)
 
