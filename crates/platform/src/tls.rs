@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::ring::{self, kx_group};
 use rustls::crypto::{
     CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
 };
@@ -13,7 +14,9 @@ use rustls::{DigitallySignedStruct, Error, SignatureScheme};
 #[must_use]
 #[expect(deprecated, reason = "ring has no post-quantum key exchange, but DNS and the store need it anyway")]
 pub fn tls_provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    // The default prefers P-384, with which a handshake takes several times as long.
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// Accepts a server whose certificate passes `check`, which gets it with its chain and the expected name.

@@ -56,8 +56,11 @@ async fn a_port_for_clients_must_belong_to_the_expected_node() {
         let served = tokio_rustls::TlsAcceptor::from(n2.https()).accept(far);
         let expected = node(expected);
         let encrypted = n1.encrypt_as_client(Box::new(near), &expected, &[b"http/1.1"]);
-        let (encrypted, _) = tokio::join!(encrypted, served);
+        let (encrypted, served) = tokio::join!(encrypted, served);
         assert_eq!(encrypted.is_ok(), is_accepted, "{expected}");
+        // The library would choose the slow P-384.
+        let group = served.ok().and_then(|tls| Some(tls.get_ref().1.negotiated_key_exchange_group()?.name()));
+        assert_eq!(group, is_accepted.then_some(rustls::NamedGroup::X25519));
     }
 }
 
