@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use trine_platform::{pem_certificates, pem_key, tls_provider};
+use trine_platform::{pem_certificates, pem_key, tls_provider, tls_server_provider};
 
 use crate::http_server::ALPN_HTTP2;
 
@@ -14,7 +14,7 @@ use crate::http_server::ALPN_HTTP2;
 pub(crate) fn server_config(cert: &Path, key: &Path) -> io::Result<Arc<ServerConfig>> {
     let chain = pem_certificates(cert, 1).map_err(|e| unusable(cert, &e))?;
     let private = pem_key(key).map_err(|e| unusable(key, &e))?;
-    let mut config = ServerConfig::builder_with_provider(tls_provider())
+    let mut config = ServerConfig::builder_with_provider(tls_server_provider())
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_no_client_auth()

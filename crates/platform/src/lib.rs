@@ -68,4 +68,4 @@ pub use rate_limited_log::RateLimitedLog;
 pub use relay_threads::{LostWork, RelaySlot, RelayThreads};
 pub use resolver::Resolver;
 pub use text_file::{decode_file, ini_sections, pem_certificates, pem_key};
-pub use tls::{server_verifier, tls_provider};
+pub use tls::{server_verifier, tls_provider, tls_server_provider};

@@ -19,6 +19,14 @@ pub fn tls_provider() -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
+/// Like [`tls_provider`], without P-384 for the key exchange. Whatever the order, a server of rustls would
+/// ask each client that knows this group to start again with it.
+#[must_use]
+pub fn tls_server_provider() -> Arc<CryptoProvider> {
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
+    Arc::new(CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(tls_provider()) })
+}
+
 /// Accepts a server whose certificate passes `check`, which gets it with its chain and the expected name.
 /// Without `needs_key`, the server need not prove that it has the certificate's key.
 pub fn server_verifier<F>(needs_key: bool, check: F) -> Arc<dyn ServerCertVerifier>

@@ -10,7 +10,7 @@ use rustls::server::{ClientHello, ResolvesServerCert, WebPkiClientVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::CertificateDer;
-use trine_platform::{pem_certificates, pem_key, tls_provider};
+use trine_platform::{pem_certificates, pem_key, tls_provider, tls_server_provider};
 
 use crate::Identity;
 use crate::shown_certificate::ShownCertificate;
@@ -99,7 +99,7 @@ impl Identity {
             Some((cert, key)) => Arc::new(TeamCertificate { team: keep_loaded(cert, key)?, node }),
             None => node,
         };
-        let config = ServerConfig::builder_with_provider(tls_provider());
+        let config = ServerConfig::builder_with_provider(tls_server_provider());
         let config = config.with_safe_default_protocol_versions().map_err(io::Error::other)?;
         let verifier = client_verifier(authorities.as_deref())?;
         Ok(Arc::new(config.with_client_cert_verifier(verifier).with_cert_resolver(resolver)))

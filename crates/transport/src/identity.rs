@@ -292,7 +292,7 @@ impl Identity {
             roots.add(der).map_err(|e| untrusted(e.into()))?;
         }
         let roots = Arc::new(roots);
-        let provider = trine_platform::tls_provider();
+        let provider = trine_platform::tls_server_provider();
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
             .map_err(|e| untrusted(e.into()))?;

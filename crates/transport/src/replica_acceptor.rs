@@ -16,7 +16,7 @@ use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio_rustls::TlsAcceptor;
-use trine_platform::{BoxStream, expect_keepalive, tls_provider};
+use trine_platform::{BoxStream, expect_keepalive, tls_provider, tls_server_provider};
 use trine_protocol::ClientOrigin;
 
 use crate::certificate::{CertificateInfo, peer_name};
@@ -125,7 +125,7 @@ impl ReplicaAcceptor {
 }
 
 fn acceptor(ca_pem: &str, shown: Arc<ShownCertificate>) -> Result<TlsAcceptor, ReplicaAcceptorError> {
-    let (mut roots, provider) = (RootCertStore::empty(), tls_provider());
+    let (mut roots, provider) = (RootCertStore::empty(), tls_server_provider());
     for ca in CertificateDer::pem_slice_iter(ca_pem.as_bytes()) {
         roots.add(ca.map_err(CertificateError::NotPem)?).map_err(setup)?;
     }
